@@ -3,6 +3,7 @@
 //! commands write directly, and so lose no line.
 
 use crate::log_queue::{self, LineKind, LogQueue};
+use crate::printable::inert;
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fs::File;
 use std::io::{self, Write};
@@ -118,16 +119,17 @@ impl Stderr {
 pub fn print_error(text: &str) {
     let text = crate::secret::hide_given(text);
     // Fails if nobody reads standard error any more.
-    let _ = writeln!(Stderr::new().at(Priority::Error, LineKind::Error), "{text}");
+    let _ = writeln!(Stderr::new().at(Priority::Error, LineKind::Error), "{}", inert(&text));
 }
 
 /// Prints a line to stderr, without a priority. A closed pipe is no error.
 pub fn print_remark(text: &str) {
-    let _ = writeln!(Lines { priority: None, kind: LineKind::Message }, "{text}");
+    let _ = writeln!(Lines { priority: None, kind: LineKind::Message }, "{}", inert(text));
 }
 
 /// Prints a line to stdout. A closed pipe is no error.
 pub fn print_line(text: &str) {
+    let text = inert(text);
     match QUEUES.get() {
         Some(queues) => queues.stdout.push(LineKind::Message, format!("{text}\n").into_bytes()),
         None => _ = writeln!(io::stdout().lock(), "{text}"),

@@ -5,6 +5,7 @@ use crate::config::{Config, Flags, LogFormat};
 use crate::error::MetadError;
 use clap::{CommandFactory, Parser};
 use holdfast_daemon::log_limit::LogLimit;
+use holdfast_daemon::printable::LogFields;
 use holdfast_daemon::{core_dump, environment, journal, manual, signals};
 use std::process::ExitCode;
 use tracing_subscriber::EnvFilter;
@@ -19,7 +20,9 @@ fn start_logging(format: LogFormat) {
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(journal::Stderr::new());
     let limit = LogLimit::default();
     match format {
-        LogFormat::Human => builder.with_target(false).with_ansi(false).finish().with(limit).init(),
+        LogFormat::Human => {
+            builder.with_target(false).with_ansi(false).fmt_fields(LogFields).finish().with(limit).init()
+        }
         LogFormat::Json => builder.json().flatten_event(true).finish().with(limit).init(),
     }
 }

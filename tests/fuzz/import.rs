@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use holdfast_admin::import::keys::Clashes;
-use holdfast_admin::import::{pages, printable};
+use holdfast_admin::import::pages;
 use holdfast_blocks::object::export::{Fingerprint, Mark, Seal};
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_proto::import::{check_key, names_in};
 use holdfast_proto::{Name, pb};
 use holdfast_rules::store::codec::Record;
@@ -48,7 +49,7 @@ fn no_listing_loses_an_object_or_names_a_path_that_leads_elsewhere() {
     let read = |bytes: &[u8]| {
         let (entries, mut clashes) = (pages::parse(bytes)?.entries, Clashes::default());
         for entry in &entries {
-            assert!(!printable(&entry.key).contains(char::is_control));
+            assert!(!entry.key.printable().to_string().contains(char::is_control));
             let is_path = names_in(&entry.key).all(|name| Name::new(Bytes::copy_from_slice(name)).is_ok());
             assert!(is_path || check_key(&entry.key).is_err());
         }

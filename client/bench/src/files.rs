@@ -4,6 +4,7 @@
 use crate::Progress;
 use hdrhistogram::Histogram;
 use holdfast_common::error::{ClientError, Context, Failed};
+use holdfast_daemon::printable::AsPrintable;
 use nix::fcntl::{AtFlags, OFlag, openat, renameat};
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};
 use nix::sys::stat::{Mode, fstatat};
@@ -46,7 +47,7 @@ impl Options {
 
     fn check(&self) -> Result<(), ClientError> {
         if !self.dir.is_dir() {
-            return Err(ClientError::Failed(format!("{} is not a directory", self.dir.display())));
+            return Err(ClientError::Failed(format!("{} is not a directory", self.dir.printable())));
         }
         if self.procs.is_empty() || self.procs.iter().any(|count| *count == 0 || *count > 256) {
             return Err(ClientError::Usage("--procs must be a list of numbers from 1 to 256, e.g. 1,4,16".into()));
@@ -222,7 +223,7 @@ impl<'a> Bench<'a> {
     /// The directory cannot be written.
     fn new(options: &'a Options, progress: &'a dyn Progress) -> Result<Self, ClientError> {
         let dir = options.dir.join(format!(".holdfast-bench-{}", std::process::id()));
-        std::fs::create_dir(&dir).context(dir.display())?;
+        std::fs::create_dir(&dir).context(dir.printable())?;
         stop_on_signals();
         Ok(Bench { options, progress, dir })
     }
@@ -233,7 +234,7 @@ impl<'a> Bench<'a> {
         let mut rows = Vec::new();
         let step = |name: &'static str, done: io::Result<Measurement>| {
             self.progress.measured();
-            done.context(format_args!("{name} in {}", self.options.dir.display()))
+            done.context(format_args!("{name} in {}", self.options.dir.printable()))
         };
         if self.options.size > 0 {
             let path = self.dir.join("big");
@@ -243,12 +244,12 @@ impl<'a> Bench<'a> {
         }
         for &count in &self.options.procs {
             let round = self.dir.join(format!("round{count}"));
-            let workers = make_workers(&round, count, self.options.small_files).context(round.display())?;
+            let workers = make_workers(&round, count, self.options.small_files).context(round.printable())?;
             for test in TESTS.iter().chain(&READ_TESTS) {
                 self.progress.begin(&format!("{} by {count}", test.name));
                 rows.push(step(test.name, self.run_test(test, &workers))?);
             }
-            std::fs::remove_dir_all(&round).context(round.display())?;
+            std::fs::remove_dir_all(&round).context(round.printable())?;
         }
         Ok(rows)
     }
@@ -337,13 +338,13 @@ impl<'a> Bench<'a> {
 impl Drop for Bench<'_> {
     fn drop(&mut self) {
         if let Err(error) = std::fs::remove_dir_all(&self.dir) {
-            self.progress.remark(&format!("cannot remove {}: {error}", self.dir.display()));
+            self.progress.remark(&format!("cannot remove {}: {error}", self.dir.printable()));
         }
     }
 }
 
 fn step_remove(path: &Path) -> Result<(), Failed> {
-    std::fs::remove_file(path).context(path.display())
+    std::fs::remove_file(path).context(path.printable())
 }
 
 fn make_workers(round: &Path, count: usize, file_count: usize) -> io::Result<Vec<Worker>> {

@@ -3,6 +3,7 @@
 
 use holdfast_common::error::ClientError;
 use holdfast_common::wildcard::Wildcard;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::table;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -55,7 +56,7 @@ pub fn find(given: &[PathBuf], mount_point: Option<&Path>, volume: &str) -> Resu
     }
     let table = table::read()?;
     for named in given {
-        let refuse = |why: String| Err(ClientError::Usage(format!("--cache-dir {}: {why}", named.display())));
+        let refuse = |why: String| Err(ClientError::Usage(format!("--cache-dir {}: {why}", named.printable())));
         if named.as_os_str() == MEMORY {
             return refuse("it cannot be combined with directories; write ./memory for one of that name".into());
         }
@@ -68,7 +69,7 @@ pub fn find(given: &[PathBuf], mount_point: Option<&Path>, volume: &str) -> Resu
             let of_volume =
                 above.filter(|entry| entry.is_holdfast() && entry.source.rsplit('/').next() == Some(volume));
             if let Some(mount) = mount_point.filter(|point| dir.starts_with(point)).or(of_volume.map(|of| &*of.dir)) {
-                let mount = mount.display();
+                let mount = mount.printable();
                 return refuse(format!("the cache would be in the volume itself, below {mount}; choose a local disk"));
             }
             if !dirs.contains(&dir) {

@@ -5,6 +5,7 @@ use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::journal;
 use holdfast_daemon::log_limit::LogLimit;
 use holdfast_daemon::log_queue::{LineKind, LogQueue};
+use holdfast_daemon::printable::{AsPrintable, LogFields};
 use parking_lot::Mutex;
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, Write};
@@ -50,7 +51,7 @@ impl LogFile {
 
     /// A queue whose thread writes to this file.
     pub fn queue(self: Arc<Self>) -> Arc<LogQueue> {
-        let name = self.path.display().to_string();
+        let name = self.path.printable().to_string();
         LogQueue::new(&name, move |text| (&*self).write(text))
     }
 
@@ -121,7 +122,7 @@ impl Write for Queued {
 /// Failed, naming the file.
 pub fn open(path: &Path) -> Result<File, ClientError> {
     let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path);
-    let file = file.context(format_args!("cannot write the log file {}", path.display()))?;
+    let file = file.context(format_args!("cannot write the log file {}", path.printable()))?;
     close_to_others(&file);
     Ok(file)
 }
@@ -137,7 +138,7 @@ fn close_to_others(log: &File) {
 /// `open` for a mount that is in use. It must not wait for a disk that hangs, or for a pipe without a reader.
 pub fn open_in_time(path: &Path) -> Result<File, ClientError> {
     static OPENING: AtomicUsize = AtomicUsize::new(0);
-    let failed = |why: String| ClientError::Failed(format!("cannot write the log file {}: {why}", path.display()));
+    let failed = |why: String| ClientError::Failed(format!("cannot write the log file {}: {why}", path.printable()));
     let (sender, opened) = mpsc::channel();
     let own_path = path.to_owned();
     let work = move || {
@@ -159,7 +160,7 @@ pub fn init(file: Option<Arc<LogFile>>) {
     let filter = filter.unwrap_or_else(|| EnvFilter::new(default_level));
     // In a gateway, s3s would log each "no such key" as an error. `s3s::ops=debug` is more specific, and wins.
     let filter = "s3s=off".parse().into_iter().fold(filter, EnvFilter::add_directive);
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).fmt_fields(LogFields);
     let limit = LogLimit::default();
     let started = match file {
         Some(file) => {

@@ -1,6 +1,7 @@
 //! Paths of this machine where a command wants a volume, or a path in one.
 
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_daemon::{journal, machine};
 use holdfast_fuse::mount::table;
 use holdfast_meta::url::MetaUrl;
@@ -52,8 +53,8 @@ pub fn warn_if_on_mount(path: &Path) {
         journal::print_remark(&format!(
             "holdfast: warning: {} is read from the root of the volume: if you mean the path on this machine, leave \
              out the mount point {}",
-            path.display(),
-            mount.dir.display()
+            path.printable(),
+            mount.dir.printable()
         ));
     }
 }

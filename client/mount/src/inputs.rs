@@ -10,6 +10,7 @@
 
 use crate::config::{self, Config, Paths};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_daemon::text_file;
 use holdfast_fuse::keeper::channel::Word;
 use holdfast_fuse::keeper::held::{self, Held};
@@ -99,7 +100,7 @@ impl Inputs {
             None => read(path)?,
             Some(copy) if (self.follows_death && is_fixed) || is_unfit() => copy.clone(),
             Some(copy) => read(path).unwrap_or_else(|error| {
-                tracing::warn!(file = %path.display(), %error, "cannot read a file again: using its old contents");
+                tracing::warn!(file = %path.printable(), %error, "cannot read a file again: using its old contents");
                 copy.clone()
             }),
         };

@@ -18,6 +18,7 @@ use crate::reload::Reload;
 use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_common::metrics;
 use holdfast_common::wait::{Awaited, Wait};
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_daemon::task;
 use holdfast_daemon::{core_dump, log_queue};
 use holdfast_fuse::adapter::drive::Runtimes;
@@ -248,7 +249,7 @@ impl Server {
         let turn = mount::checks::reserve(&mount.dir)?;
         let mut mounted = mount::mount(vfs, self.runtimes.clone(), &mount, config.resends, config.idmap)?;
         drop(turn);
-        let dir = config.mount.dir.display();
+        let dir = config.mount.dir.printable();
         self.command.mounted().inspect_err(|_| mounted.unmount())?;
         mounted.device().into_iter().for_each(mount::raise_readahead);
         tracing::info!(%dir, meta = %mount.source, "mounted");
@@ -301,7 +302,7 @@ impl Server {
             })?;
         crash_point(Point::TakeOverServed);
         let version = holdfast_proto::version::BUILD;
-        tracing::info!(dir = %config.dir.display(), meta = %config.source, version, "taken over");
+        tracing::info!(dir = %config.dir.printable(), meta = %config.source, version, "taken over");
         // Version 0.8 leaves no last known state.
         let vfs = layers.vfs.clone();
         task::spawn(async move { vfs.attributes.learn_root().await });
@@ -358,8 +359,8 @@ impl Server {
 
 fn report_end(config: &Config, watchers: &mut Watchers, saved: &Result<(), ClientError>) {
     match saved {
-        Ok(()) => tracing::info!(dir = %config.mount.dir.display(), clean = true, "unmounted"),
-        Err(error) => tracing::error!(dir = %config.mount.dir.display(), clean = false, %error, "unmounted"),
+        Ok(()) => tracing::info!(dir = %config.mount.dir.printable(), clean = true, "unmounted"),
+        Err(error) => tracing::error!(dir = %config.mount.dir.printable(), clean = false, %error, "unmounted"),
     }
     // After `holdfast umount` has returned, the log has its last line.
     log_queue::flush();

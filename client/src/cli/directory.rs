@@ -7,6 +7,7 @@ use super::{ClusterFlags, block_on, host};
 use holdfast_admin::install::Layout;
 use holdfast_admin::tree::Tree;
 use holdfast_common::error::{ClientError, Context};
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_flags::mount_point;
 use holdfast_fuse::control;
 use holdfast_fuse::mount::table;
@@ -111,8 +112,8 @@ pub fn inode(dir: &Path) -> Result<u64, ClientError> {
         Ok(serde_json::from_str(&control::ask(&opened, control::IOCTL_INFO)?)?)
     };
     // stat(2) shows other numbers for the root of a mount, and in snapshots.
-    let ino = ask().context(dir.display())?["ino"].as_u64();
-    Ok(ino.ok_or("unsupported").context(dir.display())?)
+    let ino = ask().context(dir.printable())?["ino"].as_u64();
+    Ok(ino.ok_or("unsupported").context(dir.printable())?)
 }
 
 fn share_node(some: &[String], others: &[String]) -> bool {
@@ -189,11 +190,12 @@ impl OnMount<'_> {
             return Ok(path);
         }
         Err(ClientError::Usage(format!(
-            "nothing was done: {} can mean {} of volume {}, or on this machine {path} of volume {}: name the volume, \
+            "nothing was done: {} can mean {} of volume {}, or on this machine {} of volume {}: name the volume, \
              and the path from its root",
-            self.word,
-            from_root.display(),
+            self.word.printable(),
+            from_root.printable(),
             default.volume()?,
+            path.printable(),
             self.url.volume()?
         )))
     }
@@ -218,7 +220,7 @@ impl OnMount<'_> {
         if self.may_show_past(tree).await? {
             return Err(refusal("is on a mount that may show a past moment"));
         }
-        let above = tree.path_of(top).await.context(self.mount_point.display())?;
+        let above = tree.path_of(top).await.context(self.mount_point.printable())?;
         let in_volume = |path: &Path| {
             let whole = above.join(path.strip_prefix(&self.mount_point).ok()?).components().collect::<PathBuf>();
             whole.to_str().map(str::to_owned)
@@ -233,7 +235,7 @@ impl OnMount<'_> {
 
     /// A mount with `--at` is read-only, and has no session.
     async fn may_show_past(&self, tree: &Tree) -> Result<bool, ClientError> {
-        let flags = statvfs(&self.mount_point).context(self.mount_point.display())?.flags();
+        let flags = statvfs(&self.mount_point).context(self.mount_point.printable())?.flags();
         if !flags.contains(FsFlags::ST_RDONLY) {
             return Ok(false);
         }

@@ -2,6 +2,7 @@
 //! need it, and it is large.
 
 use holdfast_common::error::{ClientError, Failed};
+use holdfast_daemon::printable::AsPrintable;
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -24,5 +25,5 @@ pub fn run(flags: &[&str], args: Args) -> Result<ExitCode, ClientError> {
     let program = beside.unwrap_or_else(|| PathBuf::from(NAME));
     // Returns only if it fails.
     let error = Command::new(&program).args(flags).args(args.args).exec();
-    Err(Failed::new(format_args!("cannot start {}", program.display()), error).into())
+    Err(Failed::new(format_args!("cannot start {}", program.printable()), error).into())
 }

@@ -3,6 +3,7 @@
 use clap::CommandFactory;
 use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::manual;
+use holdfast_daemon::printable::AsPrintable;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -16,6 +17,6 @@ pub struct Args {
 /// The directory cannot be written to.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let written = manual::write(super::Cli::command(), &args.dir);
-    written.context(args.dir.display())?;
+    written.context(args.dir.printable())?;
     Ok(ExitCode::SUCCESS)
 }

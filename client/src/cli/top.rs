@@ -3,6 +3,7 @@
 use crate::cli::{ClusterFlags, block_on, print_json, print_line};
 use comfy_table::{Table, presets};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_daemon::units::show_size;
 use holdfast_meta::admin;
 use holdfast_proto::pb::{ClientDelays, TopClient, TopReply, TopRequest};
@@ -91,8 +92,7 @@ fn table(clients: &[TopClient], heads: &[&str], cells: impl Fn(&TopClient) -> Ve
     table.set_header(["SESSION", "VOLUME", "WHERE", "PID"].iter().chain(heads));
     for client in clients {
         let info = client.info.clone().unwrap_or_default();
-        // Clients choose these names, and a terminal obeys control characters.
-        let place = format!("{}:{}", info.host, info.mountpoint).replace(char::is_control, "\u{fffd}");
+        let place = format!("{}:{}", info.host.printable(), info.mountpoint.printable());
         let who = [info.session.to_string(), client.volume.clone(), place, info.pid.to_string()];
         table.add_row(who.into_iter().chain(cells(client)));
     }

@@ -4,6 +4,7 @@
 use holdfast_blocks::codec::key::KEY_VARIABLE;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::machine::{self, KEY_FILE_PREFIX};
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_daemon::{env_file, text_file};
 
 const BACKUP_VARIABLE: &str = "HOLDFAST_BACKUP_KEY";
@@ -30,12 +31,12 @@ pub fn refuse_misspelt_keys(stores: Stores) -> Result<(), ClientError> {
     for line in env_file::parse(&text) {
         match line {
             Ok(setting) if setting.value.is_empty() => {}
-            Ok(setting) => names.push((setting.name, path.display().to_string())),
+            Ok(setting) => names.push((setting.name, path.printable().to_string())),
             Err(mistake) => {
                 let line = text.lines().nth(mistake.line - 1).unwrap_or_default().to_ascii_uppercase();
                 let mut words = line.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
                 if words.any(|word| meant_by(word).filter(matters).is_some()) {
-                    return refuse(format!("a key would be ignored in {}, {mistake}", path.display()));
+                    return refuse(format!("a key would be ignored in {}, {mistake}", path.printable()));
                 }
             }
         }

@@ -1,5 +1,7 @@
 //! Pure: what ends a finding. Once its advice is followed, the commands of a remedy do that as they are printed.
 
+use crate::printable::is_obeyed;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Arguments of `holdfast`, for an administrator of the cluster.
@@ -77,6 +79,10 @@ pub fn quote(word: &str) -> String {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/.,:@_-".contains(letter);
     if !word.is_empty() && word.chars().all(is_plain) {
         return word.to_owned();
+    }
+    if word.contains(is_obeyed) {
+        // A shell decodes these escapes in `$'...'`.
+        return format!("$'{}'", word.as_bytes().escape_ascii());
     }
     format!("'{}'", word.replace('\'', r"'\''"))
 }

@@ -1,11 +1,11 @@
 //! Each command prints JSON on request, can be repeated, and says whether it has changed anything. The program's help
-//! gives the commands, so a new one needs a line in `WALK` or in an exception.
+//! gives the commands, so a new one needs a line in `WALK` or in an exception. names.rs takes the same walk.
 
 use crate::security::renewal::Site;
 use holdfast_tests::help::Help;
 
 /// Each function runs a command with --json. Those that change something run it twice.
-const FUNCTIONS: &str = r#"
+pub(super) const FUNCTIONS: &str = r#"
 reads() { holdfast "$@" --json >out; jq -es 'length > 0' out; }
 judges() { holdfast "$@" --json >out || [ $? = 1 ]; jq -es 'length == 1' out; }
 tells() { reads "${@:2}"; jq -es "last.changed == $1" out; }
@@ -18,7 +18,7 @@ key() { touch keys/$1; printf 'AWS_ACCESS_KEY_ID=%s\nAWS_SECRET_ACCESS_KEY=%s\n'
 
 /// `judges`: a finding gives exit code 1. `keeps`: there is nothing to change. `renews`: each run makes something new.
 /// `protects`: the repetition is refused, because it would replace files.
-const WALK: &str = r#"
+pub(super) const WALK: &str = r#"
 umask 077; M=$(realpath client/mnt); mkdir $M/team source exported; cp data $M/team; cp data source
 changes config vol --capacity 1T
 holdfast config vol --keep-changes 1h --trash-days 1

@@ -296,6 +296,22 @@ fn the_work_of_commands_neither_reads_arguments_nor_prints() {
     report(&complaints);
 }
 
+/// `Path::display` passes line breaks and the escapes of terminals on. An installation refuses such directories.
+#[test]
+fn commands_and_mounts_print_paths_through_printable() {
+    let dirs = ["client/src/", "client/admin/", "client/bench/", "client/flags/", "client/fuse/", "client/mount/"];
+    let mut sources = sources();
+    sources.retain(|source| dirs.iter().any(|dir| source.path.starts_with(dir)));
+    sources.retain(|source| !source.is_test() && !source.path.starts_with("client/admin/src/installation/"));
+    let mut complaints = Vec::new();
+    for source in &sources {
+        for (number, _) in source.code().filter(|(_, line)| line.contains(".display()")) {
+            complaints.push(format!("{}:{number}: print a path with `printable()`", source.path));
+        }
+    }
+    report(&complaints);
+}
+
 /// A fork copies a generator in the process. Only pauses may come from one.
 #[test]
 fn identities_salts_and_keys_come_from_the_kernel() {

@@ -2,6 +2,7 @@
 
 use holdfast_common::error::ClientError;
 use holdfast_daemon::certificate::{Identity, Role};
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::{Change, ask_leader, change};
 use holdfast_meta::config::MetaConfig;
@@ -18,7 +19,7 @@ pub fn in_words(grant: &pb::Grant) -> String {
         return "everything, as an administrator".to_owned();
     }
     let what = if grant.read_only { "read" } else { "read and write" };
-    let below = if grant.path.is_empty() { "all of".to_owned() } else { format!("{} of", grant.path) };
+    let below = if grant.path.is_empty() { "all of".to_owned() } else { format!("{} of", grant.path.printable()) };
     let volume = if grant.volume.is_empty() { "every volume" } else { &grant.volume };
     format!("{what} {below} {volume}")
 }

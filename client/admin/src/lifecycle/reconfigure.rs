@@ -11,6 +11,7 @@ use holdfast_blocks::codec::key;
 use holdfast_blocks::object::options::Purpose;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_meta::client::explain_volume;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::{MetaApi, MetaClient, own_creds};
@@ -137,9 +138,10 @@ async fn check_directory(config: MetaConfig, name: &str, path: &str) -> Result<(
     tree.close().await;
     match found {
         Err(ClientError::Refused(FsErrno::Access)) => Err(explain(FsErrno::Access.into(), name)),
-        Err(ClientError::Refused(_)) => {
-            Err(ClientError::Failed(format!("nothing was changed: volume {name} has no directory {path}")))
-        }
+        Err(ClientError::Refused(_)) => Err(ClientError::Failed(format!(
+            "nothing was changed: volume {name} has no directory {}",
+            path.printable()
+        ))),
         found => found.map(drop),
     }
 }

@@ -7,6 +7,7 @@ use holdfast_blocks::imports::{REMEDY, open_source};
 use holdfast_blocks::object::ObjectError;
 use holdfast_blocks::object::source::Entry;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_meta::{MetaApi, MetaClient, own_creds};
 use holdfast_proto::{FsErrno, pb};
 use std::collections::{BTreeMap, HashMap, hash_map};
@@ -146,7 +147,8 @@ fn opened(told: &pb::SourceReply) -> Opened {
 /// None: the object is still the imported one.
 fn difference(origin: &pb::Origin, now: Option<&Entry>) -> Option<(String, Staleness)> {
     let Some(now) = now else { return Some(("it was imported, and is gone".to_owned(), Staleness::Outdated)) };
-    let (then, version) = (&origin.version, now.version.escape_debug());
+    let then = &origin.version;
+    let version = now.version.printable();
     if (&now.version, now.size) != (then, origin.size) {
         return Some((format!("it was imported as version {then}, and has changed to {version}"), Staleness::Outdated));
     }

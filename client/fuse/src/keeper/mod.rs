@@ -17,6 +17,7 @@ use crate::mount::{checks, guard, hand_over, process, verdict};
 use channel::{Channel, Kind, Word};
 use held::{Held, Role};
 use holdfast_common::error::{ClientError, Context};
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_vfs::Device;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::prctl;
@@ -262,7 +263,7 @@ impl Keeper<'_> {
                 Next::Start => {}
                 Next::StartWithoutData => self.held.get(held::NOTES).into_iter().for_each(holdfast_notes::give_up_data),
                 Next::GiveUp => {
-                    let dir = self.dir.display();
+                    let dir = self.dir.printable();
                     let why = format!("no process can serve {dir}, so it has ended; the last one: {why}");
                     return Err(ClientError::Failed(why));
                 }

@@ -5,6 +5,7 @@ use super::held::{self, Held};
 use crate::control;
 use crate::mount::{ask, hand_over, table, verdict};
 use holdfast_common::error::{ClientError, Context, Failed};
+use holdfast_daemon::printable::AsPrintable;
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -39,7 +40,7 @@ impl Remote {
     /// # Errors
     /// The directory is no mount, or its keeper cannot be reached.
     pub fn connect(dir: &Path) -> Result<Remote, ClientError> {
-        let (shown, dir, table) = (dir.display(), table::resolve(dir)?, table::read()?);
+        let (shown, dir, table) = (dir.printable(), table::resolve(dir)?, table::read()?);
         let entry = table::find(&table, &dir).filter(|entry| entry.is_holdfast());
         let entry = entry.ok_or_else(|| ClientError::Failed(format!("{shown} is not a holdfast mount")))?;
         if let Some((stream, _)) = verdict::connect(KIND, entry.device, entry.owner) {

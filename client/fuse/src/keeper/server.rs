@@ -5,6 +5,7 @@ use super::held::Held;
 use crate::adapter::notify;
 use crate::mount::process::is_alive;
 use holdfast_common::error::{ClientError, Context};
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_vfs::process::{Status, has_own_proc, program_file, threads_of};
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::signal::{Signal, kill};
@@ -63,7 +64,7 @@ pub(super) struct Server {
 
 impl Server {
     pub fn start(program: &Program) -> Result<Server, ClientError> {
-        let doing = format!("cannot start {}", program.path.display());
+        let doing = format!("cannot start {}", program.path.printable());
         let (ours, theirs) = UnixStream::pair().context(&doing)?;
         let by_file = program.file.as_ref().map(|file| PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd())));
         let (mut command, fd) = (Command::new(by_file.as_ref().unwrap_or(&program.path)), theirs.as_raw_fd());

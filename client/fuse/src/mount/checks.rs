@@ -5,6 +5,7 @@ use super::table::{MountEntry, find, is_dead_mount, read, resolve};
 use super::turn::{self, Turn};
 use crate::control;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use std::fs::OpenOptions;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -35,7 +36,7 @@ fn take_away_dead(dir: &Path) -> Result<(), ClientError> {
         return Ok(());
     }
     super::detach(&resolved).map_err(|error| {
-        let shown = dir.display();
+        let shown = dir.printable();
         ClientError::Failed(format!("cannot detach the dead mount {shown}: {error}; run `umount -l {shown}` as root"))
     })
 }
@@ -45,7 +46,7 @@ fn take_away_dead(dir: &Path) -> Result<(), ClientError> {
 /// # Errors
 /// Failed: the directory is missing, no directory, or in use. The message says what to do.
 pub fn check_mount_point(dir: &Path) -> Result<PathBuf, ClientError> {
-    let shown = dir.display();
+    let shown = dir.printable();
     let refuse = |why: String| Err(ClientError::Failed(why));
     match std::fs::metadata(dir) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
@@ -80,7 +81,7 @@ pub fn reserve(dir: &Path) -> Result<Turn, ClientError> {
 }
 
 fn check_free(dir: &Path, resolved: &Path) -> Result<(), ClientError> {
-    let shown = dir.display();
+    let shown = dir.printable();
     let refuse = |why: String| Err(ClientError::Failed(why));
     match find(&read()?, resolved).filter(|entry| !automount::is_trigger(entry)) {
         Some(entry) if entry.is_holdfast() => refuse(format!(

@@ -3,6 +3,7 @@
 use super::verdict::Inquiry;
 use super::{automount, process, table};
 use holdfast_common::error::{ClientError, Context};
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_vfs::Device;
 use nix::mount::{MntFlags, umount2};
 use nix::sys::signal::{Signal, kill};
@@ -31,7 +32,7 @@ impl Unmount<'_> {
     /// Failed: the directory is no mount, or is busy, or the mount process does not end, or has not saved all data.
     pub fn run(&self) -> Result<(), ClientError> {
         let was_mounted = self.run_if_mounted()?;
-        if was_mounted { Ok(()) } else { Err(ClientError::Failed(format!("{} is not mounted", self.dir.display()))) }
+        if was_mounted { Ok(()) } else { Err(ClientError::Failed(format!("{} is not mounted", self.dir.printable()))) }
     }
 
     /// False: nothing is mounted there, and no mount is ending.
@@ -40,7 +41,7 @@ impl Unmount<'_> {
     /// The others of `run`.
     pub fn run_if_mounted(&self) -> Result<bool, ClientError> {
         let dir = table::resolve(self.dir)?;
-        let shown = self.dir.display();
+        let shown = self.dir.printable();
         let (device, owner) = match table::find(&table::read()?, &dir).filter(|entry| !automount::is_trigger(entry)) {
             Some(entry) if entry.is_holdfast() => (entry.device, entry.owner),
             Some(entry) => {
@@ -58,7 +59,7 @@ impl Unmount<'_> {
     }
 
     fn end(&self, dir: &Path, device: Device, owner: u32) -> Result<(), ClientError> {
-        let shown = self.dir.display();
+        let shown = self.dir.printable();
         let mut inquiry = Inquiry::connect(device, owner);
         let known = inquiry.as_ref().map(|inquiry| inquiry.pid).filter(|pid| *pid != 0);
         if !self.by_force {
@@ -82,7 +83,7 @@ impl Unmount<'_> {
 
     /// Waits until the mount process has saved its data and ended. `device`: other namespaces may still have it.
     fn wait_for(&self, pid: u32, device: Option<Device>, mut inquiry: Option<Inquiry>) -> Result<(), ClientError> {
-        let shown = self.dir.display();
+        let shown = self.dir.printable();
         let begun = Instant::now();
         let mut wait = "its uploads".to_owned();
         let mut explained = None;
@@ -123,7 +124,7 @@ impl Unmount<'_> {
         Err(ClientError::Failed(format!(
             "{} is unmounted here, but process {user} ({name}) still has it in its own mount namespace, perhaps in a \
              container: stop that process, or run `kill {pid}` to end the mount there too",
-            self.dir.display()
+            self.dir.printable()
         )))
     }
 }
@@ -131,7 +132,7 @@ impl Unmount<'_> {
 fn unmount(dir: &Path) -> Result<(), String> {
     super::unmount(dir).map_err(|error| match error.kind() {
         std::io::ErrorKind::ResourceBusy => {
-            let shown = dir.display();
+            let shown = dir.printable();
             format!("it is busy (`fuser -vm {shown}` shows the processes); --force unmounts it anyway")
         }
         _ => error.to_string(),

@@ -28,6 +28,7 @@ use crate::adapter::view::{CacheTtl, View};
 use crate::adapter::{Adapter, idmap};
 use fuser::{BackgroundSession, Config, InitFlags, MountOption, Session, SessionACL};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_meta::MetaApi;
 use holdfast_notes::kinds;
 use holdfast_vfs::{Device, Vfs, linux};
@@ -159,7 +160,7 @@ impl MountConfig {
     fn failure(&self, error: &io::Error) -> ClientError {
         let said = error.to_string().trim_end().replace('\n', " ");
         let advice = apparmor::advice(error).map(|advice| format!(". {advice}")).unwrap_or_default();
-        ClientError::Failed(format!("cannot mount on {}: {said}{advice}", self.dir.display()))
+        ClientError::Failed(format!("cannot mount on {}: {said}{advice}", self.dir.printable()))
     }
 }
 

@@ -2,6 +2,7 @@
 //! for the mount's process at a shutdown: a mount unit has stopped as soon as its directory is unmounted.
 
 use holdfast_common::random;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_vfs::process::{Status, shares_mount_namespace};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -39,7 +40,7 @@ pub fn command(program: &Path, dir: &Path, is_kept: bool) -> Option<Command> {
         command.args(["--property", property]);
     }
     command.arg(format!("--unit=holdfast-mount-{:08x}.scope", random::number() as u32));
-    command.arg(format!("--description=Holdfast mount {}", dir.to_string_lossy().escape_debug()));
+    command.arg(format!("--description=Holdfast mount {}", dir.printable()));
     command.arg("--").arg(program);
     Some(command)
 }

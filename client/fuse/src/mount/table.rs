@@ -2,6 +2,7 @@
 
 use super::SUBTYPE;
 use holdfast_common::error::{ClientError, Context, Failed};
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_vfs::{Device, process};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -47,7 +48,7 @@ impl MountEntry {
 }
 
 /// Decodes `\040` and the like, which stand for bytes that would break the line.
-fn unescape(field: &str) -> OsString {
+pub(super) fn unescape(field: &str) -> OsString {
     let mut bytes = Vec::with_capacity(field.len());
     let mut rest = field.as_bytes();
     while let Some((&byte, tail)) = rest.split_first() {
@@ -110,13 +111,13 @@ pub fn resolve(dir: &Path) -> Result<PathBuf, ClientError> {
     match dir.canonicalize() {
         Ok(resolved) => Ok(resolved),
         Err(error) if is_dead_mount(&error) => {
-            let absolute = std::path::absolute(dir).context(dir.display())?;
+            let absolute = std::path::absolute(dir).context(dir.printable())?;
             match (absolute.parent().map(Path::canonicalize), absolute.file_name()) {
                 (Some(Ok(parent)), Some(name)) => Ok(parent.join(name)),
                 _ => Ok(absolute),
             }
         }
-        Err(error) => Err(Failed::new(dir.display(), error).into()),
+        Err(error) => Err(Failed::new(dir.printable(), error).into()),
     }
 }
 

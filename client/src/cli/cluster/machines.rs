@@ -1,6 +1,5 @@
 //! `holdfast machines`: joins what the cluster records of its members, sessions, grants and certificates.
 
-use crate::cli::names::for_people;
 use crate::cli::output::Output;
 use crate::cli::trust::access::grant_as_json;
 use crate::cli::{ClusterFlags, block_on};
@@ -8,6 +7,7 @@ use comfy_table::{ContentArrangement, Table, presets};
 use holdfast_admin::{access, doctor, machines};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::nodes::certificate_as_json;
+use holdfast_daemon::printable::Printable;
 use holdfast_daemon::tls;
 use holdfast_meta::admin::{NodeView, certificates, cluster_overview, leader_of};
 use holdfast_meta::config::MetaConfig;
@@ -216,7 +216,9 @@ fn as_table(all: &[Machine], is_enforced: bool) -> String {
         let may = rights(machine, is_enforced);
         let cells: [&str; 7] = [name, role, &machine.host, &machine.state, &versions, &until, &may];
         // Clients choose their hosts and versions, and a terminal obeys control characters.
-        table.add_row(cells.map(|cell| if cell.is_empty() { "-".to_owned() } else { for_people(cell.as_bytes()) }));
+        table.add_row(
+            cells.map(|cell| if cell.is_empty() { "-".to_owned() } else { Printable::message(cell).to_string() }),
+        );
     }
     table.trim_fmt()
 }

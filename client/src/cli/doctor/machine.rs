@@ -8,6 +8,7 @@ use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_daemon::findings::{Command, Finding, Kind, NotChecked, Severity, quote};
 use holdfast_daemon::machine;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_flags::mount_point;
 use holdfast_fuse::mount::checks::{check_fuse, is_dead};
 use holdfast_fuse::{control, table};
@@ -32,7 +33,7 @@ pub fn configuration(flags: &ClusterFlags, report: &mut Report) -> Option<MetaCo
         [&flags.tls.ca, &flags.tls.cert, &flags.tls.key].into_iter().flatten().cloned().collect();
     needed.extend(meta.is_err().then(machine::path));
     if let Some(path) = needed.iter().find(|path| is_forbidden(path)) {
-        let why = format!("you may not read {}; run this command as root", path.display());
+        let why = format!("you may not read {}; run this command as root", path.printable());
         report.not_checked.push(NotChecked::new("", "the cluster and its volumes", why));
         return None;
     }
@@ -89,7 +90,7 @@ pub fn examine_mounts(report: &mut Report) {
         report.findings.extend(finding);
     }
     for dir in silent {
-        let why = format!("{} has not answered within {} s", dir.display(), ANSWER_TIMEOUT.as_secs());
+        let why = format!("{} has not answered within {} s", dir.printable(), ANSWER_TIMEOUT.as_secs());
         report.not_checked.push(NotChecked::new(&dir.to_string_lossy(), "a mount", why));
     }
 }

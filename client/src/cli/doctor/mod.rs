@@ -8,11 +8,11 @@ mod pod;
 mod remedies;
 mod units;
 
-use crate::cli::names::for_people;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line};
 use holdfast_admin::doctor::Report;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::findings::{Finding, NotChecked, Severity};
+use holdfast_daemon::printable::{AsPrintable, Printable};
 use holdfast_flags::mount_point;
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -71,12 +71,11 @@ fn as_text(report: &Report) -> String {
     }
     for finding in &report.findings {
         let severity = finding.severity.code().replace('-', " ");
-        lines.push(format!("{severity}: {}", for_people(finding.problem.as_bytes())));
-        // A command must keep its backslashes.
-        lines.push(format!("    remedy: {}", finding.remedy.text().replace(char::is_control, "\u{fffd}")));
+        lines.push(format!("{severity}: {}", Printable::message(&finding.problem)));
+        lines.push(format!("    remedy: {}", Printable::message(&finding.remedy.text())));
     }
     for NotChecked { what, why, .. } in &report.not_checked {
-        lines.push(format!("not checked: {what}: {}", for_people(why.as_bytes())));
+        lines.push(format!("not checked: {}: {}", what.printable(), Printable::message(why)));
     }
     lines.join("\n")
 }

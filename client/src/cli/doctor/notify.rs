@@ -6,6 +6,7 @@ use crate::cli::output::Output;
 use holdfast_admin::doctor::Report;
 use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_daemon::atomic_file;
+use holdfast_daemon::printable::AsPrintable;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::fs;
@@ -29,14 +30,14 @@ fn identities(report: &Report) -> String {
 
 /// Writes the whole file or nothing. Only its owner can read it: the URL of a webhook is a secret.
 fn replace(path: &Path, text: &str) -> Result<(), Failed> {
-    atomic_file::write(path, text, 0o600).context(format_args!("cannot write {}", path.display()))
+    atomic_file::write(path, text, 0o600).context(format_args!("cannot write {}", path.printable()))
 }
 
 fn remove(path: &Path) -> Result<(), Failed> {
     if !path.exists() {
         return Ok(());
     }
-    fs::remove_file(path).context(format_args!("cannot remove {}", path.display()))
+    fs::remove_file(path).context(format_args!("cannot remove {}", path.printable()))
 }
 
 fn deliver(command: &str, text: &str) -> io::Result<()> {

@@ -7,6 +7,7 @@ use crate::cli::terminal::Terminal;
 use holdfast_admin::Operator;
 use holdfast_admin::install::{FIRST_REMARK_AFTER, Layout, Service, Services};
 use holdfast_common::error::{ClientError, Context, Failed};
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::table;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -62,7 +63,7 @@ fn name(service: &Service) -> &'static str {
 }
 
 fn open_to_append(path: &Path) -> Result<File, Failed> {
-    File::options().read(true).append(true).create(true).mode(0o600).open(path).context(path.display())
+    File::options().read(true).append(true).create(true).mode(0o600).open(path).context(path.printable())
 }
 
 fn terminate(child: &mut Child) {
@@ -99,7 +100,7 @@ impl Locks {
 }
 
 fn busy(what: &str, dir: &Path) -> ClientError {
-    ClientError::Failed(format!("{what} in {}: stop that first", dir.display()))
+    ClientError::Failed(format!("{what} in {}: stop that first", dir.printable()))
 }
 
 impl Supervised {
@@ -175,7 +176,7 @@ impl Foreground {
             command.envs(self.layout.proxy_settings(volume)?.into_iter().map(|setting| (setting.name, setting.value)));
         }
         if let Some(locks) = &self.locks {
-            command.stdin(locks.of_children.try_clone().context(self.layout.config.display())?);
+            command.stdin(locks.of_children.try_clone().context(self.layout.config.printable())?);
         }
         let log = self.log(service);
         command.stdout(open_to_append(&log)?).stderr(open_to_append(&log)?);
@@ -183,7 +184,7 @@ impl Foreground {
             // This fails on a dead mount, which the new one replaces. It reports any other cause itself.
             let _ = std::fs::create_dir_all(self.layout.mount_point(volume));
         }
-        Ok(command.spawn().context(command.get_program().display())?)
+        Ok(command.spawn().context(command.get_program().printable())?)
     }
 
     /// Rotates the logs, and restarts the children that have died. It never gives up, like the systemd units.
@@ -251,7 +252,7 @@ impl Foreground {
         let reason = format!(
             "processes of the last `holdfast init` still run; its mount ends when all files are closed and saved (see \
              the logs in {})",
-            self.layout.config.display()
+            self.layout.config.printable()
         );
         self.supervise_until(&reason, |this| !this.has_orphans()).await;
         // The node may have failed because of the old one. The next start shows whether it has a fault of its own.
@@ -325,7 +326,7 @@ impl Services for Foreground {
     }
 
     fn log_of(&self, service: &Service) -> String {
-        self.log(service).display().to_string()
+        self.log(service).printable().to_string()
     }
 
     fn is_mounted(&self, volume: &str) -> bool {

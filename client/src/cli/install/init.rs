@@ -16,6 +16,7 @@ use holdfast_admin::storage::{BucketOptions, names};
 use holdfast_admin::{create, restore, time};
 use holdfast_blocks::codec::key::KEY_VARIABLE;
 use holdfast_common::error::{ClientError, Context};
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_daemon::text_file;
 use holdfast_proto::limits::{BLOCK_BYTES_DEFAULT, volume_name_ok};
 use holdfast_proto::pb;
@@ -148,7 +149,7 @@ impl Args {
                 "{name:?} cannot name a volume: use a to z, digits and -, and begin with a letter"
             )));
         }
-        let url = self.bucket.unwrap_or_else(|| layout.objects.display().to_string());
+        let url = self.bucket.unwrap_or_else(|| layout.objects.to_string_lossy().into_owned());
         let kind = self.storage.map_or_else(|| names::infer(&url), Ok).map_err(ClientError::Usage)?;
         let chosen =
             Chosen { trash_days: self.trash_days.is_some(), owner: self.owner.is_some(), mode: self.mode.is_some() };
@@ -218,7 +219,7 @@ fn buffer_pipe(path: &mut PathBuf) -> Result<File, ClientError> {
         file.write_all(text_file::read(path)?.as_bytes())?;
         Ok(file)
     };
-    let file = copy().map_err(|error: std::io::Error| ClientError::Usage(format!("{}: {error}", path.display())))?;
+    let file = copy().map_err(|error: std::io::Error| ClientError::Usage(format!("{}: {error}", path.printable())))?;
     *path = format!("/proc/self/fd/{}", file.as_raw_fd()).into();
     Ok(file)
 }

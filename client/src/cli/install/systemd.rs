@@ -3,6 +3,7 @@
 use holdfast_admin::install::{Service, Services, Units};
 use holdfast_admin::wildcard::Wildcard;
 use holdfast_common::error::{ClientError, Context};
+use holdfast_daemon::printable::AsPrintable;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
@@ -87,8 +88,8 @@ pub fn set_runtime_drop_in(service: &Service, settings: &str) -> Result<(), Clie
     if std::fs::read_to_string(&file).unwrap_or_default() == settings {
         return Ok(());
     }
-    std::fs::create_dir_all(&dir).context(dir.display())?;
-    std::fs::write(&file, settings).context(file.display())?;
+    std::fs::create_dir_all(&dir).context(dir.printable())?;
+    std::fs::write(&file, settings).context(file.printable())?;
     run(&[], "daemon-reload").map(drop)
 }
 

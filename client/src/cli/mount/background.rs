@@ -6,7 +6,9 @@ use super::report::Report;
 use crate::cli::logging;
 use holdfast_admin::operator::{Operator, Stage, Unattended};
 use holdfast_common::error::{ClientError, Context};
+use holdfast_daemon::findings::quote;
 use holdfast_daemon::journal;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::keeper;
 use holdfast_fuse::mount::process::this_program;
 use holdfast_fuse::mount::{automount, checks, scope};
@@ -50,7 +52,7 @@ pub(crate) fn start(plan: &Plan) -> Result<(), ClientError> {
     }
     let status = child.wait().map_or_else(|error| error.to_string(), |status| status.to_string());
     checks::take_away_if_dead(&plan.dir)?;
-    let see = log.map(|path| format!("; see {}", path.display())).unwrap_or_default();
+    let see = log.map(|path| format!("; see {}", path.printable())).unwrap_or_default();
     Err(ClientError::Unavailable(format!("the mount's process ended before it was ready ({status}){see}")))
 }
 
@@ -144,8 +146,9 @@ impl keeper::Starter for Starter<'_> {
             start_process_group();
             return say_last(Report::Ready);
         }
-        let (meta, dir) = (&self.plan.meta, self.plan.dir.display());
-        journal::print_remark(&format!("{meta} is mounted on {dir}; `holdfast umount {dir}` or Ctrl-C unmounts it"));
+        let (meta, dir) = (&self.plan.meta, self.plan.dir.printable());
+        let word = quote(&self.plan.dir.to_string_lossy());
+        journal::print_remark(&format!("{meta} is mounted on {dir}; `holdfast umount {word}` or Ctrl-C unmounts it"));
         notify(&[NotifyState::Ready, NotifyState::Status(&format!("{meta} is mounted on {dir}"))]);
     }
 

@@ -22,6 +22,7 @@ use self::background::Starter;
 use self::line::Line;
 use self::plan::Plan;
 use holdfast_common::error::{ClientError, Context};
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_daemon::{core_dump, journal};
 use holdfast_fuse::keeper::held::Held;
 use holdfast_fuse::keeper::{self, remote::Spare};
@@ -69,6 +70,6 @@ fn keep(plan: &Plan) -> Result<(), ClientError> {
 }
 
 fn adopt(plan: &Plan, socket: &Path) -> Result<Held, ClientError> {
-    let spare = Spare::receive(UnixStream::connect(socket).context(format_args!("--adopt {}", socket.display()))?)?;
+    let spare = Spare::receive(UnixStream::connect(socket).context(format_args!("--adopt {}", socket.printable()))?)?;
     fixed::check(&Line::of(&spare.args)?, &plan.line).map(|()| spare.held)
 }

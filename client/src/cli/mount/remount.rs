@@ -4,6 +4,7 @@ use super::line::{Line, without_variable};
 use super::{fixed, plan};
 use crate::cli::output::Output;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::keeper::remote::Remote;
 use holdfast_meta::url::MetaUrl;
 use holdfast_mount::config::covers;
@@ -43,7 +44,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let (dir, meta) =
         args.changes.places().split_last().ok_or(ClientError::Usage("the directory is missing".into()))?;
     let meta = meta.first().map(|meta| MetaUrl::from_arg_or_env(Some(&meta.to_string_lossy()))).transpose()?;
-    let shown = Path::new(dir).display();
+    let shown = Path::new(dir).printable();
     let remote = Remote::connect(dir.as_ref())?;
     let failed = |error| match error {
         ClientError::Usage(why) => ClientError::Usage(format!("cannot remount {shown}: {why}")),

@@ -7,6 +7,7 @@ use crate::cli::logging::{self, LogFile};
 use crate::cli::terminal::Terminal;
 use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::log_queue::LineKind;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_meta::config::TlsConfig;
 use holdfast_mount::config::Command;
 use holdfast_mount::server::{self, Configured, Start};
@@ -76,7 +77,7 @@ fn open_logs(plan: &Plan, start: &Start<'_>) -> Result<[Option<Arc<LogFile>>; 2]
 fn unless_covered(plan: &Plan, path: &Option<PathBuf>, log: Option<Arc<LogFile>>) -> Option<Arc<LogFile>> {
     let is_covered = path.as_deref().is_some_and(|path| plan.covers(path));
     if is_covered {
-        let (log, dir) = (path.as_deref().unwrap_or(Path::new("")).display(), plan.dir.display());
+        let (log, dir) = (path.as_deref().unwrap_or(Path::new("")).printable(), plan.dir.printable());
         tracing::warn!(%log, "SIGHUP does not open this log again, because {dir} will be mounted over it");
     }
     log.filter(|_| !is_covered)

@@ -9,6 +9,7 @@ use crate::cli::flags::cache::{CACHE_MIN, memory_bytes};
 use crate::cli::flags::cache_dirs;
 use crate::cli::size;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 
 const MIB: u64 = 1 << 20;
 const STAGE_MIN: u64 = MIB;
@@ -31,7 +32,7 @@ pub fn settle(line: &mut Line, given: &Args) -> Result<Vec<String>, ClientError>
     if dirs.is_empty() && (in_mib.is_some() || bytes > memory) {
         let dir = cache_dirs::default()?;
         let why = in_mib.map_or_else(|| format!("the machine has {machine} of memory"), |_| "as in JuiceFS".to_owned());
-        let place = dir.display();
+        let place = dir.printable();
         notes.push(format!("the cache of {cache} is on disk in {place} ({why}); --cache-dir chooses another place"));
         line.set("cache-dir", dir);
     } else if cache_dirs::is_none(dirs) && bytes > memory {

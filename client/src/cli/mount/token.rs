@@ -3,6 +3,7 @@
 use super::flags::Args;
 use super::line::Line;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_meta::token::Token;
 use nix::unistd::{getegid, geteuid};
 
@@ -15,7 +16,7 @@ pub fn settle(line: &mut Line, given: &Args) -> Result<(), ClientError> {
     let Some(path) = &given.token_file else { return Ok(()) };
     if path.metadata().is_ok_and(|file| !file.is_file()) {
         let why = "several processes of the mount read it, so it must be a regular file, and no pipe";
-        return Err(ClientError::Usage(format!("--token-file {}: {why}", path.display())));
+        return Err(ClientError::Usage(format!("--token-file {}: {why}", path.printable())));
     }
     let token = Token::read(path)?;
     line.or_meta(&token.url().to_string());

@@ -2,6 +2,7 @@
 
 use crate::cli::output::Output;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::mount::end::Unmount;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -40,6 +41,6 @@ pub(super) fn waiting(dir: &Path, pid: u32, awaited: &str) {
     eprintln!(
         "process {pid} has unsaved data, and is waiting for {awaited}; `holdfast umount --force {}` gives up what \
          cannot be saved",
-        dir.display()
+        dir.printable()
     );
 }

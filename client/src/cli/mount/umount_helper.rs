@@ -4,6 +4,7 @@
 //! umount(8) itself still unmounts: all its flags, messages and exit codes stay as they are.
 
 use holdfast_daemon::journal;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::mount::verdict::Inquiry;
 use holdfast_fuse::table;
 use nix::sys::signal::{Signal, kill};
@@ -55,7 +56,7 @@ fn unmount(args: &[OsString]) -> Result<ExitCode, String> {
         || (table::users_of(device).next().is_none() && inquiry.ends_within(END_DEADLINE));
     if ends {
         wait_for_end(dir, &mut inquiry);
-        inquiry.verdict().map_err(|problem| format!("{} is unmounted, but {problem}", dir.display()))?;
+        inquiry.verdict().map_err(|problem| format!("{} is unmounted, but {problem}", dir.printable()))?;
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -5,6 +5,7 @@ use super::files::{failed, open_above};
 use crate::cli::output::Output;
 use crate::cli::terminal::spinner;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::control;
 use serde_json::json;
 use std::fs::File;
@@ -56,7 +57,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let source = source.map_err(|error| failed(&args.source, &error))?;
     let (dir, name) = open_above(&args.target).map_err(|error| failed(&args.target, &error))?;
     let count = copy(&source, (&dir, name), args.read_only).map_err(|error| {
-        let (source, target, why) = (args.source.display(), args.target.display(), explain(&error, args.read_only));
+        let (source, target, why) = (args.source.printable(), args.target.printable(), explain(&error, args.read_only));
         ClientError::Failed(format!("cannot clone {source} to {target}: {why}"))
     })?;
     let object = json!({ "path": args.target.to_string_lossy(), "entries": count });

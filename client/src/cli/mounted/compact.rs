@@ -6,6 +6,7 @@ use super::files::{self, Failures, failed, is_passed_over};
 use crate::cli::terminal::{bar, spinner};
 use crate::cli::{print_json, print_line};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::control;
 use holdfast_proto::ROOT_INO;
 use nix::sys::statvfs::{FsFlags, Statvfs, statvfs};
@@ -68,7 +69,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
             let path = path.to_string_lossy();
             match args.json {
                 true => print_json(&json!({ "changed": true, "path": path, "slices_before": before, "slices": after })),
-                false => print_line(&format!("{path}: {before} slices before, {after} now")),
+                false => print_line(&format!("{}: {before} slices before, {after} now", path.printable())),
             }
             Ok(())
         });

@@ -6,6 +6,7 @@ use crate::cli::{host, now};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use holdfast_common::error::{ClientError, Context};
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::control;
 use holdfast_fuse::mount::ask;
 use holdfast_fuse::table;
@@ -49,8 +50,8 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let dir = table::resolve(&args.dir)?;
     let table = table::read()?;
     let mount = table::find(&table, &dir).filter(|mount| mount.is_holdfast());
-    let mount =
-        mount.ok_or_else(|| ClientError::Failed(format!("no holdfast volume is mounted on {}", args.dir.display())))?;
+    let mount = mount
+        .ok_or_else(|| ClientError::Failed(format!("no holdfast volume is mounted on {}", args.dir.printable())))?;
     let time = rfc3339(now()).replace(':', "");
     let name = format!("holdfast-debug-{}-{time}", host());
     let output = args.output.clone().unwrap_or_else(|| PathBuf::from(format!("{name}.tar.gz")));
@@ -59,7 +60,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     gathered.describe_mount(&dir)?;
     gathered.ask_cluster(&mount.source)?;
     gathered.pack(&output)?;
-    let text = format!("{} is ready; check it for private data before you share it", output.display());
+    let text = format!("{} is ready; check it for private data before you share it", output.printable());
     args.result.change(true, json!({ "path": output.to_string_lossy() }), &text);
     Ok(ExitCode::SUCCESS)
 }
@@ -111,7 +112,7 @@ impl Gathered {
         let parent = std::env::temp_dir().join(format!(".{name}-{}", std::process::id()));
         let gathered = Gathered { parent, name: name.to_owned() };
         for dir in [gathered.parent.clone(), gathered.dir()] {
-            DirBuilder::new().mode(0o700).create(&dir).context(dir.display())?;
+            DirBuilder::new().mode(0o700).create(&dir).context(dir.printable())?;
         }
         Ok(gathered)
     }
@@ -122,12 +123,12 @@ impl Gathered {
 
     fn add(&self, name: &str, content: impl AsRef<[u8]>) -> Result<(), ClientError> {
         let path = self.dir().join(name);
-        Ok(std::fs::write(&path, content).context(path.display())?)
+        Ok(std::fs::write(&path, content).context(path.printable())?)
     }
 
     /// Adds a file, or the reason why it cannot be read.
     fn copy(&self, name: &str, path: &Path) -> Result<(), ClientError> {
-        self.add(name, tail(path).unwrap_or_else(|error| format!("{}: {error}\n", path.display()).into()))
+        self.add(name, tail(path).unwrap_or_else(|error| format!("{}: {error}\n", path.printable()).into()))
     }
 
     /// Adds the output of a command, or the reason why it cannot run.
@@ -178,10 +179,10 @@ impl Gathered {
     /// Writes the archive, which only its owner can read.
     fn pack(&self, output: &Path) -> Result<(), ClientError> {
         let options = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(output);
-        let archive = options.context(output.display())?;
+        let archive = options.context(output.printable())?;
         let mut tar = tar::Builder::new(GzEncoder::new(archive, Compression::default()));
-        tar.append_dir_all(&self.name, self.dir()).context(output.display())?;
-        tar.into_inner().and_then(GzEncoder::finish).context(output.display())?;
+        tar.append_dir_all(&self.name, self.dir()).context(output.printable())?;
+        tar.into_inner().and_then(GzEncoder::finish).context(output.printable())?;
         Ok(())
     }
 }
@@ -189,7 +190,7 @@ impl Gathered {
 impl Drop for Gathered {
     fn drop(&mut self) {
         if let Err(error) = std::fs::remove_dir_all(&self.parent) {
-            tracing::warn!(%error, dir = %self.parent.display(), "cannot remove the temporary files");
+            tracing::warn!(%error, dir = %self.parent.printable(), "cannot remove the temporary files");
         }
     }
 }

@@ -3,6 +3,7 @@
 use super::entry::{self, Entry};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::journal;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::control;
 use nix::errno::Errno;
 use nix::unistd::{Whence, lseek};
@@ -23,7 +24,7 @@ pub fn failed(path: &Path, error: &io::Error) -> ClientError {
         Some(libc::ENOTTY) => "not on a holdfast mount".to_owned(),
         _ => error.to_string(),
     };
-    ClientError::Failed(format!("{}: {why}", path.display()))
+    ClientError::Failed(format!("{}: {why}", path.printable()))
 }
 
 /// Opens a file or directory for an ioctl. Opening a pipe or a device could wait, or change something.
@@ -48,7 +49,7 @@ pub fn unanswered(path: &Path, file: &File, error: &io::Error) -> ClientError {
         Some(libc::EBUSY) => "too many are asking: try again",
         _ => return failed(path, error),
     };
-    ClientError::Failed(format!("{}: {why}", path.display()))
+    ClientError::Failed(format!("{}: {why}", path.printable()))
 }
 
 /// The failures of a command that goes on behind them, as rm(1) and cp(1) do. Each gets its line on stderr.

@@ -3,8 +3,8 @@
 
 use crate::cli::mounted::summary;
 use crate::cli::{print_json, print_line};
-use holdfast_blocks::object::source::printable;
 use holdfast_common::error::{ClientError, Context};
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::table;
 use holdfast_vfs::Device;
 use indicatif::ProgressBar;
@@ -49,11 +49,11 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
 }
 
 fn report(path: &Path) -> Result<Value, ClientError> {
-    let metadata = std::fs::symlink_metadata(path).context(path.display())?;
+    let metadata = std::fs::symlink_metadata(path).context(path.printable())?;
     let device = Device::of_number(metadata.dev());
     let table = table::read()?;
     let Some(mount) = table.iter().rev().find(|entry| entry.device == device && entry.is_holdfast()) else {
-        return Err(ClientError::Failed(format!("{} is not on a holdfast mount", path.display())));
+        return Err(ClientError::Failed(format!("{} is not on a holdfast mount", path.printable())));
     };
     let mut report = json!({
         "path": path.to_string_lossy(), "mount": mount.dir.to_string_lossy(), "meta": mount.source,
@@ -62,7 +62,7 @@ fn report(path: &Path) -> Result<Value, ClientError> {
         "uid": metadata.uid(), "gid": metadata.gid(),
     });
     if metadata.is_file() {
-        let said = summary::info(path).context(path.display())?;
+        let said = summary::info(path).context(path.printable())?;
         if let (Value::Object(report), Value::Object(said)) = (&mut report, said) {
             report.extend(said);
         }
@@ -85,7 +85,7 @@ fn kind(metadata: &Metadata) -> &'static str {
 /// The report for people: one fact per line, then the slices, each with its objects.
 fn text(report: &Value) -> String {
     let mut lines = String::new();
-    let plain = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    let plain = |value: &Value| value.as_str().map_or_else(|| value.to_string(), |text| text.printable().to_string());
     for name in [
         "path",
         "mount",
@@ -109,7 +109,7 @@ fn text(report: &Value) -> String {
         }
     }
     for (url, bytes) in report["imported_bytes"].as_object().into_iter().flatten() {
-        lines += &format!("{:>13}: {bytes} bytes in {url}\n", "imported");
+        lines += &format!("{:>13}: {bytes} bytes in {}\n", "imported", url.printable());
     }
     let Some(slices) = report.get("slices").and_then(Value::as_array) else { return lines };
     let count = report.get("slice_count").and_then(Value::as_u64).unwrap_or(slices.len() as u64);
@@ -123,7 +123,7 @@ fn text(report: &Value) -> String {
             _ if let Some(origin) = slice.get("imported") => {
                 let [source, key, version, offset] =
                     ["source", "key", "version", "offset"].map(|name| plain(&origin[name]));
-                let (source, key) = (source.trim_end_matches('/'), printable(key.as_bytes()));
+                let source = source.trim_end_matches('/');
                 format!("imported, from byte {offset} of {source}/{key}, version {version}")
             }
             id => format!("slice {id}, from {} of {}", number("slice_offset"), number("slice_len")),

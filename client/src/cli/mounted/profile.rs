@@ -6,6 +6,7 @@ use crate::cli::owner;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
+use holdfast_daemon::printable::{AsPrintable, inert};
 use holdfast_daemon::units;
 use holdfast_vfs::access_log::Request;
 use holdfast_vfs::internal::{Kind, OWN_LOG};
@@ -87,7 +88,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let log = opened.map_err(|error| match error.kind() {
         io::ErrorKind::NotFound if is_root => ClientError::Failed(format!(
             "{} has no access log: name the root of a mount that has internal files",
-            args.path.display()
+            args.path.printable()
         )),
         _ => failed(&args.path, &error),
     })?;
@@ -98,11 +99,11 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         let mut report = Report::default();
         let goes_on = report.gather(&mut log, args, is_live).map_err(|error| failed(&args.path, &error))?;
         if !is_live && about.len() > 0 && !report.has_requests {
-            return Err(ClientError::Failed(format!("{} has no line of an .accesslog", args.path.display())));
+            return Err(ClientError::Failed(format!("{} has no line of an .accesslog", args.path.printable())));
         }
         let text = if args.json { format!("{:#}", report.json()) } else { report.table() };
         // `head` reads no more.
-        if writeln!(io::stdout(), "{text}").is_err() || !goes_on {
+        if writeln!(io::stdout(), "{}", inert(&text)).is_err() || !goes_on {
             break;
         }
     }
@@ -176,8 +177,7 @@ impl Report {
         for ((pid, op), Row { program, count, errors, seconds, longest }) in self.sorted().into_iter().take(ROWS_SHOWN)
         {
             let [mean, max, total] = [seconds / *count as f64, *longest, *seconds].map(|seconds| seconds * 1000.0);
-            // Programs choose their names, and a terminal obeys control characters.
-            let [program, op] = [program, op].map(|text| text.escape_debug().to_string());
+            let [program, op] = [program, op].map(|text| text.printable().to_string());
             table +=
                 &format!("{pid:>8} {program:<16}{op:<16}{count:>8}{errors:>8}{mean:>10.3}{max:>10.3}{total:>10.1}\n");
         }

@@ -1,11 +1,11 @@
 //! `holdfast quota mine`: the quotas that limit the caller at a path. It asks the mount, so it needs no certificate.
 
 use super::files::{failed, open_to_ask, unanswered};
-use crate::cli::names::for_people;
 use crate::cli::output::Output;
 use crate::cli::owner::{group_name, user_name};
 use crate::cli::volumes::quota::in_words;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::control;
 use holdfast_proto::account::Account;
 use holdfast_proto::pb;
@@ -49,7 +49,7 @@ fn shown(quota: &pb::Quota, path: &Path) -> (Value, String) {
         }
         None => {
             let dir = directory_above(path, quota.ino).map(|dir| dir.to_string_lossy().into_owned());
-            (json!({ "path": dir }), dir.map_or("the mounted directory".to_owned(), |dir| for_people(dir.as_bytes())))
+            (json!({ "path": dir }), dir.map_or("the mounted directory".to_owned(), |dir| dir.printable().to_string()))
         }
     };
     let limits = quota.limits.unwrap_or_default();

@@ -8,6 +8,7 @@ use holdfast_common::metrics::{
     REQUEST_SECONDS, STAGED_BLOCKS, STAGED_BYTES, STORE_WAIT_SECONDS, UNSENT_COUNT, UNSENT_SECONDS, wait_gauge,
 };
 use holdfast_common::wait::Awaited;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_daemon::units;
 use holdfast_fuse::control;
 use serde_json::{Map, Value, json};
@@ -71,9 +72,9 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
 fn ask(dir: &Path) -> Result<Totals, ClientError> {
     let said = control::ask_mount(dir, control::TOTALS_XATTR).map_err(|error| match error.raw_os_error() {
         Some(libc::EOPNOTSUPP | libc::ENODATA) => {
-            ClientError::Failed(format!("{} is not on a holdfast mount of this version", dir.display()))
+            ClientError::Failed(format!("{} is not on a holdfast mount of this version", dir.printable()))
         }
-        _ => Failed::new(dir.display(), error).into(),
+        _ => Failed::new(dir.printable(), error).into(),
     })?;
     Ok(Totals::parse(&said))
 }

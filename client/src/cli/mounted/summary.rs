@@ -5,6 +5,7 @@ use super::files::{failed, is_passed_over};
 use crate::cli::terminal::spinner;
 use crate::cli::{print_json, print_line, size};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::control;
 use holdfast_proto::pb::TotalsReply;
 use indicatif::ProgressBar;
@@ -98,9 +99,10 @@ impl Part {
     fn lines(&self, out: &mut String) {
         let slash = if self.dirs > 0 { "/" } else { "" };
         let (bytes, used) = (size::show(self.bytes), size::show(self.used));
-        *out += &format!("{bytes:>12}{used:>12}{:>12}{:>10}  {}{slash}\n", self.files, self.dirs, self.path.display());
+        *out +=
+            &format!("{bytes:>12}{used:>12}{:>12}{:>10}  {}{slash}\n", self.files, self.dirs, self.path.printable());
         for (url, bytes) in self.imported.iter().flatten() {
-            *out += &format!("{:>12}{:>36}  of it in {url}\n", size::show(*bytes), "");
+            *out += &format!("{:>12}{:>36}  of it in {}\n", size::show(*bytes), "", url.printable());
         }
         self.parts.iter().for_each(|part| part.lines(out));
     }
@@ -198,7 +200,7 @@ impl Search<'_> {
         if metadata.dev() != self.device {
             return Ok(total);
         }
-        self.progress.set_message(format!("{} counted, at {}", self.progress.position(), path.display()));
+        self.progress.set_message(format!("{} counted, at {}", self.progress.position(), path.printable()));
         if depth == 0
             && let Some(stored) = self.stored(entry)
         {

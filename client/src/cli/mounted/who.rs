@@ -2,11 +2,11 @@
 //! asks the mount, so it needs no certificate.
 
 use super::files::{failed, open_to_ask, unanswered};
-use crate::cli::names::for_people;
 use crate::cli::output::Output;
 use crate::cli::owner::user_name;
 use comfy_table::{ContentArrangement, Table, presets};
 use holdfast_common::error::{ClientError, Context};
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::control;
 use serde_json::Value;
 use std::path::PathBuf;
@@ -57,7 +57,7 @@ fn items(list: &Value) -> &[Value] {
 fn cell(value: &Value) -> String {
     match value {
         Value::Null => "?".to_owned(),
-        Value::String(text) => for_people(text.as_bytes()),
+        Value::String(text) => text.printable().to_string(),
         other => other.to_string(),
     }
 }

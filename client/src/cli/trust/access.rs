@@ -10,6 +10,7 @@ use comfy_table::{ContentArrangement, Table, presets};
 use holdfast_admin::Operator;
 use holdfast_admin::access::{self, in_words};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_meta::admin::{Change, change};
 use holdfast_proto::{FsErrno, pb};
 use serde_json::{Value, json};
@@ -208,7 +209,7 @@ fn foreign(listed: &pb::ListAccessReply) -> String {
     let who = |identity: &str| if identity.is_empty() { "no certificate".to_owned() } else { identity.to_owned() };
     lines.extend(listed.foreign.iter().map(|session| {
         let pb::ForeignSession { session, identity, host, volume } = session;
-        format!("  {session}: {} on {host}, volume {volume}", who(identity))
+        format!("  {session}: {} on {}, volume {volume}", who(identity), host.printable())
     }));
     lines.join("\n")
 }

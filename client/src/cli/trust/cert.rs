@@ -7,6 +7,7 @@ use crate::cli::{print_json, print_line};
 use holdfast_admin::authority::{self, Authority, read};
 use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::certificate::{self, Identity, Role};
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_daemon::tls;
 use holdfast_daemon::token::PROXY_PREFIX;
 use serde_json::json;
@@ -171,7 +172,7 @@ fn found(dir: PathBuf, days: u32, output: Output) -> Result<(), ClientError> {
         Authority { dir }.found(days)?;
     }
     let until = last_day(&file)?;
-    let text = format!("{}, until {until}", file.display());
+    let text = format!("{}, until {until}", file.printable());
     output.change(!exists, json!({ "path": file.to_string_lossy(), "until": until }), &text);
     Ok(())
 }
@@ -181,12 +182,12 @@ fn make(role: Role, name: &str, hosts: &[String], Issue { days, place, output }:
     let made = Authority { dir: place.dir }.issue(&identity, hosts, days)?;
     let until = last_day(&made)?;
     let object = json!({ "path": made.to_string_lossy(), "identity": identity.to_string(), "until": until });
-    output.change(true, object, &format!("{}: {identity}, until {until}", made.display()));
+    output.change(true, object, &format!("{}: {identity}, until {until}", made.printable()));
     Ok(())
 }
 
 fn last_day(file: &Path) -> Result<String, ClientError> {
-    let unreadable = || ClientError::Failed(format!("{}: cannot read when the certificate expires", file.display()));
+    let unreadable = || ClientError::Failed(format!("{}: cannot read when the certificate expires", file.printable()));
     Ok(tls::day(certificate::ends(&read(file)?).ok_or_else(unreadable)?.as_secs()))
 }
 

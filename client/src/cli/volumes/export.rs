@@ -16,12 +16,11 @@ use holdfast_blocks::codec::key::{KEY_VARIABLE, KeyFile};
 use holdfast_blocks::object::export::PART_BYTES;
 use holdfast_blocks::object::options::Purpose;
 use holdfast_common::error::{ClientError, Context};
+use holdfast_daemon::printable::{AsPrintable, Printable};
 use holdfast_flags::mount_point;
 use holdfast_flags::past::{HEADING, MomentFlags, PastFlags};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -203,7 +202,7 @@ fn print(event: &Event, json: bool, dry_run: bool, progress: &ProgressBar) {
         Event::Snapshot { path } => ("snapshot", &path[..], Some("it is left out; export it by itself")),
         Event::Failed { path, reason } => ("failed", path.as_bytes(), Some(reason.as_str())),
     };
-    let quoted = format!("{:?}", OsStr::from_bytes(path));
+    let quoted = format!("\"{}\"", path.printable());
     match reason {
         _ if json => {
             let mut line = json!({ "event": what });
@@ -219,7 +218,7 @@ fn print(event: &Event, json: bool, dry_run: bool, progress: &ProgressBar) {
             progress.suspend(|| print_line(&line.to_string()));
         }
         Some(reason) => {
-            let reason = reason.replace(char::is_control, " ");
+            let reason = Printable::message(reason);
             progress.suspend(|| Terminal.remark(&format!("{what} {quoted}: {reason}")));
         }
         None if dry_run => progress.suspend(|| print_line(&format!("{what} {quoted}"))),

@@ -8,6 +8,7 @@ use holdfast_admin::check::fsck::{HistoryOptions, Options, Report};
 use holdfast_admin::inspection::Inspection;
 use holdfast_admin::{Operator, boxed};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_proto::pb;
 use serde_json::{Value, json};
 use std::ops::RangeInclusive;
@@ -132,6 +133,7 @@ fn shown(report: &Report, damage: &Damage) -> Vec<String> {
     let mut shown = Vec::new();
     for (ino, ranges) in &damage.shown {
         let names = report.paths.get(ino).map_or_else(|| "no name".to_owned(), |paths| paths.join(", "));
+        let names = names.printable();
         if ranges.is_empty() {
             shown.push(format!("inode {ino} ({names})"));
         }

@@ -8,6 +8,7 @@ use crate::cli::{ClusterFlags, block_on, directory, owner, print_json, print_lin
 use comfy_table::{ContentArrangement, Table, presets};
 use holdfast_admin::tree::Tree;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_flags::mount_point;
 use holdfast_proto::account::Account;
 use holdfast_proto::limits::ACCOUNTS_MAX;
@@ -115,7 +116,7 @@ enum Whose {
 impl Whose {
     fn name(&self) -> String {
         match self {
-            Whose::Dir(path) => path.clone(),
+            Whose::Dir(path) => path.printable().to_string(),
             Whose::Account(account) => account.to_string(),
         }
     }

@@ -1,6 +1,5 @@
 //! `holdfast usage`: what takes the space of a volume and of its bucket, and who has the most.
 
-use crate::cli::names::for_people;
 use crate::cli::output::Output;
 use crate::cli::owner::{group_name, user_name};
 use crate::cli::{ClusterFlags, block_on, show, size};
@@ -8,6 +7,7 @@ use holdfast_admin::boxed;
 use holdfast_admin::check::usage::{BucketSize, Usage};
 use holdfast_admin::inspection::Inspection;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_proto::limits::USAGE_ENTRIES_MAX;
 use holdfast_proto::pb;
 use serde_json::{Value, json};
@@ -88,7 +88,7 @@ fn as_text(usage: &Usage) -> String {
     let named = |name: Option<String>, id: u64| name.unwrap_or_else(|| id.to_string());
     blocks.push(shares("USER", &report.users, &|user| named(user_name(user.id as u32), user.id)));
     blocks.push(shares("GROUP", &report.groups, &|group| named(group_name(group.id as u32), group.id)));
-    blocks.push(shares("DIRECTORY", &report.directories, &|dir| for_people(dir.path.as_bytes())));
+    blocks.push(shares("DIRECTORY", &report.directories, &|dir| dir.path.printable().to_string()));
     blocks.retain(|block| !block.is_empty());
     blocks.join("\n\n")
 }

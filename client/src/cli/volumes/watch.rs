@@ -6,6 +6,7 @@ use crate::cli::stop::Stop;
 use crate::cli::{ClusterFlags, block_on, directory, names};
 use deliver::Delivered;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_daemon::{atomic_file, journal, text_file};
 use holdfast_flags::mount_point;
 use holdfast_meta::url::MetaUrl;
@@ -138,7 +139,7 @@ async fn print(volume: &Volume, since: Since, args: &Args, mut stop: Stop) -> Re
 
 /// None: there is no such file.
 fn read_cursor(file: &Path) -> Result<Option<Cursor>, ClientError> {
-    let failed = |why: &dyn std::fmt::Display| ClientError::Failed(format!("{}: {why}", file.display()));
+    let failed = |why: &dyn std::fmt::Display| ClientError::Failed(format!("{}: {why}", file.printable()));
     match text_file::read(file) {
         Ok(text) => text.trim().parse().map(Some).map_err(|error| failed(&error)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -148,7 +149,7 @@ fn read_cursor(file: &Path) -> Result<Option<Cursor>, ClientError> {
 
 fn write_cursor(file: &Path, cursor: Cursor) -> Result<(), Error> {
     atomic_file::write(file, &format!("{cursor}\n"), 0o666)
-        .map_err(|error| Error::Failed(format!("cannot keep the cursor in {}: {error}", file.display())))
+        .map_err(|error| Error::Failed(format!("cannot keep the cursor in {}: {error}", file.printable())))
 }
 
 fn time_of(change: &Change) -> String {
@@ -157,10 +158,9 @@ fn time_of(change: &Change) -> String {
 }
 
 fn as_text(change: &Change) -> String {
-    let shown = |path: &Path| names::for_people(path.as_os_str().as_bytes());
-    let from = change.from.as_deref().map(|from| format!("{} -> ", shown(from))).unwrap_or_default();
+    let from = change.from.as_deref().map(|from| format!("{} -> ", from.printable())).unwrap_or_default();
     let whole = if change.whole { "  (whole)" } else { "" };
-    format!("{}  {:<10}  {from}{}{whole}", time_of(change), change.kind.name(), shown(&change.path))
+    format!("{}  {:<10}  {from}{}{whole}", time_of(change), change.kind.name(), change.path.printable())
 }
 
 fn as_json(change: &Change) -> String {

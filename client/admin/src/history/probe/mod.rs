@@ -10,6 +10,7 @@ use crate::volume::objects::listing::with_short_deadline;
 use crate::volume::storage::reach;
 use futures::future::LocalBoxFuture;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
 use holdfast_proto::pb::{self, KeyRole, ProbeStep};
@@ -84,7 +85,7 @@ impl<'a> Probe<'a> {
             Err(_) => format!("no answer within {} s", STEP_TIMEOUT.as_secs()),
         };
         match reach::directory(&self.storage).filter(|dir| is_of_another_user(dir)) {
-            Some(dir) => Outcome::NotChecked(format!("{} belongs to another user ({error})", dir.display())),
+            Some(dir) => Outcome::NotChecked(format!("{} belongs to another user ({error})", dir.printable())),
             None => Outcome::Failed(error),
         }
     }

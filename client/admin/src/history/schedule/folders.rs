@@ -3,6 +3,7 @@
 use super::{End, Runner, before, is_among};
 use crate::volume::storage::folders::Folders;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_proto::pb;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -44,7 +45,8 @@ impl Runner<'_> {
         if let Some(session) = folders.dependent(&self.meta.volume(name).await?.sessions) {
             return Err(ClientError::Failed(format!(
                 "it stays open to other users, because the client {} on {} may need that: see `holdfast doctor`",
-                session.mountpoint, session.host
+                session.mountpoint.printable(),
+                session.host.printable()
             )));
         }
         folders.close().inspect(|()| self.operator.tell(&format!("{name}: bucket: closed to other users")))

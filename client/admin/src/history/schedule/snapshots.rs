@@ -9,6 +9,7 @@ use crate::volume::tree::Tree;
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_common::schedule::{self, DIRECTORY, HIDDEN, Label, MODE};
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::{FsErrno, pb, schedules};
 use std::time::Instant;
@@ -61,7 +62,7 @@ impl Runner<'_> {
     async fn run_schedule(&self, volume: &pb::VolumeSettings, schedule: &pb::SnapshotSchedule, end: &End<'_>) -> bool {
         let tried = self.cluster_time().max(schedule.since);
         let Some(taken) = self.take_in_session(&volume.name, schedule, tried, end).await else { return false };
-        let title = format!("{}: snapshots {} of {}", volume.name, schedule.label, schedule.path);
+        let title = format!("{}: snapshots {} of {}", volume.name, schedule.label, schedule.path.printable());
         let error = taken.as_ref().err().map(ToString::to_string).unwrap_or_default();
         match &taken {
             Ok(Some(name)) => self.operator.tell(&format!("{title}: made {name}")),

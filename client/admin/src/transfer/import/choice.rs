@@ -7,8 +7,9 @@ use super::sources::Chosen;
 use crate::Operator;
 use crate::transfer::watched::Watched;
 use bytes::Bytes;
-use holdfast_blocks::object::source::{Entry, Listing, Source, printable};
+use holdfast_blocks::object::source::{Entry, Listing, Source};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use std::collections::HashSet;
 
 /// Entries that wait for a read that works.
@@ -89,7 +90,7 @@ impl<'a> Choice<'a> {
                 self.closed.0.insert(Bytes::copy_from_slice(&folder.key));
             }
             if !patterns.choose(&folder.key) {
-                let key = printable(&folder.key);
+                let key = folder.key.printable();
                 self.operator.remark(&format!("warning: {key} may have objects that match, but {why}"));
             }
         }

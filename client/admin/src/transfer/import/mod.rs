@@ -36,7 +36,7 @@ use keys::Patterns;
 use permissions::Policy;
 use run::Run;
 
-pub use holdfast_blocks::object::source::{pages, printable};
+pub use holdfast_blocks::object::source::pages;
 
 /// Batches on their way to the cluster. So the next page is listed while the last one is imported.
 const BATCHES_MAX: usize = 8;

@@ -10,8 +10,8 @@ use crate::transfer::watched::Watched;
 use crate::volume::tree::Tree;
 use bytes::Bytes;
 use holdfast_blocks::object::ObjectError;
-use holdfast_blocks::object::source::printable;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_meta::MetaApi;
 use holdfast_proto::import::slices_count;
 use holdfast_proto::{FsErrno, pb, slice_id};
@@ -191,8 +191,8 @@ impl<'a> Run<'a> {
         }
         self.report.set(report);
         match why {
-            Some(why) => self.operator.tell(&format!("{word} {}: {why}", printable(key))),
-            None if dry_run && fate != Fate::Unchanged => self.operator.tell(&format!("{word} {}", printable(key))),
+            Some(why) => self.operator.tell(&format!("{word} {}: {why}", key.printable())),
+            None if dry_run && fate != Fate::Unchanged => self.operator.tell(&format!("{word} {}", key.printable())),
             None => {}
         }
     }
@@ -200,7 +200,7 @@ impl<'a> Run<'a> {
     /// Leaves out an object about which the source has said nothing useful.
     pub fn failed(&self, key: &[u8], error: &ObjectError) {
         self.report.update(|report| Report { skipped: report.skipped + 1, ..report });
-        self.operator.tell(&format!("skipped {}: {error}", printable(key)));
+        self.operator.tell(&format!("skipped {}: {error}", key.printable()));
     }
 
     pub fn explain(&self, error: ClientError) -> ClientError {

@@ -10,6 +10,7 @@ use crate::Operator;
 use crate::volume::storage::credentials::{from_file, their_end};
 use holdfast_blocks::object::MACHINE;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::{Admin, ask_leader, check_admin};
 use holdfast_meta::config::MetaConfig;
@@ -112,7 +113,10 @@ pub async fn set(config: MetaConfig, volume: &str, new: &NewKeys, operator: &dyn
         let Some(file) = file else { return Ok(are_on_machines.then(pb::Storage::default)) };
         let keys = from_file(&full, file, operator)?;
         if keys.secrets == full.secrets {
-            return Err(refusal(&format!("{} has the volume's full keys: make others for this role", file.display())));
+            return Err(refusal(&format!(
+                "{} has the volume's full keys: make others for this role",
+                file.printable()
+            )));
         }
         accept(&settings, role, &role_keys::with_keys(&full, role, &keys), operator).await.map(|()| Some(keys))
     };

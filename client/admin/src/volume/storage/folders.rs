@@ -6,6 +6,7 @@ use holdfast_backups::store::BACKUPS_PREFIX;
 use holdfast_blocks::keys::volume_prefix;
 use holdfast_blocks::object::privacy::Folder;
 use holdfast_common::error::{ClientError, Context};
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_meta::config::host;
 use holdfast_proto::pb;
 use std::path::Path;
@@ -50,7 +51,7 @@ impl Folders {
         let owner = self.objects.owner();
         let is_of_root = |backups: &&Folder| backups.owner() == 0 && owner != 0 && nix::unistd::geteuid().is_root();
         let Some(backups) = self.backups.as_ref().filter(is_of_root) else { return Ok(()) };
-        Ok(backups.give_to(owner).context(format!("cannot change the owner of {}", backups.path.display()))?)
+        Ok(backups.give_to(owner).context(format!("cannot change the owner of {}", backups.path.printable()))?)
     }
 
     /// A session that `close` may lock out. The cluster does not know the users of other machines.
@@ -64,7 +65,7 @@ impl Folders {
 
     pub fn close(&self) -> Result<(), ClientError> {
         let mut open = self.each().filter(|folder| folder.open_bits() != 0);
-        Ok(open.try_for_each(|folder| folder.close().context(format!("cannot close {}", folder.path.display())))?)
+        Ok(open.try_for_each(|folder| folder.close().context(format!("cannot close {}", folder.path.printable())))?)
     }
 }
 

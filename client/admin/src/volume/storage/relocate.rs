@@ -10,6 +10,7 @@ use crate::volume::objects::sharing;
 use holdfast_blocks::codec::formats;
 use holdfast_blocks::keys::{PREFIX, volume_prefix};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_meta::config::MetaConfig;
 use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb;
@@ -84,7 +85,9 @@ pub async fn claim(settings: &pb::VolumeSettings, replicas: &[pb::Replica]) -> R
 }
 
 pub(crate) fn in_use(sessions: &[pb::SessionInfo]) -> ClientError {
-    let example = sessions.first().map(|session| format!(" ({} on {})", session.mountpoint, session.host));
+    let example = sessions
+        .first()
+        .map(|session| format!(" ({} on {})", session.mountpoint.printable(), session.host.printable()));
     ClientError::Failed(format!(
         "nothing was changed: the volume is in use{}: unmount it everywhere first; `holdfast status` shows where",
         example.unwrap_or_default()

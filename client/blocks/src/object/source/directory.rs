@@ -1,11 +1,12 @@
 //! A directory as a source. The version of a file is its time of modification and its size. Files are opened only for
 //! reading, and a symbolic link is no object.
 
-use super::{Entry, printable};
+use super::Entry;
 use crate::buffer::AlignedBuf;
 use crate::object::ObjectError;
 use crate::object::permissions::Permissions;
 use bytes::Bytes;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_proto::acl::ACL_BYTES_MAX;
 use holdfast_proto::import::check_key;
 use holdfast_proto::pb;
@@ -34,7 +35,7 @@ fn entry(key: Bytes, file: &Metadata) -> Entry {
 }
 
 fn failed(path: &Path, error: &io::Error) -> ObjectError {
-    ObjectError::refused(format!("cannot read {}: {error}", printable(path.as_os_str().as_bytes())))
+    ObjectError::refused(format!("cannot read {}: {error}", path.printable()))
 }
 
 /// Whether an error says that no file has the path. If the whole source is missing, its disk may not be mounted.
@@ -86,7 +87,7 @@ fn permissions_at(path: &Path) -> io::Result<Permissions> {
 }
 
 pub fn read(top: &Path, origin: &pb::Origin, range: Range<u64>) -> Result<Bytes, ObjectError> {
-    let (path, gone) = (path_of(top, &origin.key), || ObjectError::NotFound(printable(&origin.key)));
+    let (path, gone) = (path_of(top, &origin.key), || ObjectError::NotFound(origin.key.printable().to_string()));
     // A FIFO in its place must not block the open.
     let opened = OpenOptions::new().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(&path);
     let file = opened.map_err(|error| if is_gone(top, &error) { gone() } else { failed(&path, &error) })?;

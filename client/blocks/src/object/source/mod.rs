@@ -15,6 +15,7 @@ use super::{ObjectError, Priority, aside, kinds};
 use bytes::Bytes;
 use futures::FutureExt;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_proto::import::check_key;
 use holdfast_proto::pb;
 use server::Server;
@@ -101,7 +102,7 @@ impl Source {
 
     /// The name of an object, for people. It has no control characters.
     pub fn name_of(&self, key: &[u8]) -> String {
-        format!("{}/{}", self.url.trim_end_matches('/'), printable(key))
+        format!("{}/{}", self.url.trim_end_matches('/'), key.printable())
     }
 
     /// All bytes of a range of an object.
@@ -233,20 +234,5 @@ impl<'a> Listing<'a> {
 
 /// Keys come from the metadata, and must not lead out of the source.
 fn checked(key: &[u8]) -> Result<(), ObjectError> {
-    check_key(key).map_err(|why| ObjectError::refused(format!("object {}: {why}", printable(key))))
-}
-
-/// A key as text on one line. Control characters, backslashes and bytes that are no UTF-8 are escaped.
-pub fn printable(key: &[u8]) -> String {
-    let mut text = String::with_capacity(key.len());
-    for chunk in key.utf8_chunks() {
-        for letter in chunk.valid().chars() {
-            match letter.is_control() || letter == '\\' {
-                true => text.extend(letter.escape_default()),
-                false => text.push(letter),
-            }
-        }
-        text.extend(chunk.invalid().escape_ascii().map(char::from));
-    }
-    text
+    check_key(key).map_err(|why| ObjectError::refused(format!("object {}: {why}", key.printable())))
 }

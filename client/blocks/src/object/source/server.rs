@@ -2,7 +2,6 @@
 //! compares the ETag of the reply too, because some servers ignore the condition, and no weak ETag meets it.
 
 use super::pages::{self, Entry, Page, bare_etag};
-use super::printable;
 use crate::object::answers::{self, RawHeaders};
 use crate::object::kinds::percent_decoded;
 use crate::object::raw_page;
@@ -11,6 +10,7 @@ use crate::object::settings::Opened;
 use crate::object::{Cause, ObjectError};
 use bytes::Bytes;
 use futures::future::try_join_all;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_proto::import::{check_key, split_key};
 use holdfast_proto::pb;
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
@@ -65,11 +65,11 @@ impl Server {
         // An empty part brings back the slash of a folder marker.
         let is_marker = key.ends_with(b"/") && self.opened.pages.is_some();
         path.map(|path| if is_marker { path.join("") } else { path })
-            .ok_or_else(|| ObjectError::refused(format!("object {}: {UNASKABLE}", printable(key))))
+            .ok_or_else(|| ObjectError::refused(format!("object {}: {UNASKABLE}", key.printable())))
     }
 
     fn error(&self, key: &[u8], error: &Error) -> ObjectError {
-        self.cleaner.error(&printable(key), error)
+        self.cleaner.error(&key.printable().to_string(), error)
     }
 
     pub async fn look(&self, key: &Bytes) -> Result<Option<(Entry, RawHeaders)>, ObjectError> {
@@ -86,7 +86,7 @@ impl Server {
 
     pub async fn read(&self, origin: &pb::Origin, range: Range<u64>) -> Result<Bytes, ObjectError> {
         let (key, len) = (&origin.key, range.end - range.start);
-        let changed = || ObjectError::new(Cause::Missing, printable(key));
+        let changed = || ObjectError::new(Cause::Missing, key.printable().to_string());
         let path = self.path(key)?;
         let get = |if_match| {
             let (range, extensions) = (Some(GetRange::Bounded(range.clone())), answers::of_size(origin.size));
@@ -114,7 +114,7 @@ impl Server {
 
     fn parsed(&self, key: &str, page: object_store::Result<Option<Bytes>>) -> Result<Page, ObjectError> {
         let page = page.map_err(|error| self.error(key.as_bytes(), &error))?;
-        let page = page.ok_or_else(|| ObjectError::new(Cause::Missing, printable(key.as_bytes())))?;
+        let page = page.ok_or_else(|| ObjectError::new(Cause::Missing, key.printable().to_string()))?;
         pages::parse(&page).map_err(|why| ObjectError::refused(format!("the store's listing cannot be read: {why}")))
     }
 
@@ -181,7 +181,8 @@ impl Server {
         entries.retain(|entry| entry.key != prefix);
         for entry in &mut entries {
             if !entry.key.starts_with(prefix.as_bytes()) {
-                let (key, prefix) = (printable(&entry.key), printable(prefix.as_bytes()));
+                let key = entry.key.printable();
+                let prefix = prefix.printable();
                 return Err(ObjectError::refused(format!("the store lists {key}, which is not below {prefix}")));
             }
             entry.key = entry.key.slice(prefix.len()..);

@@ -9,6 +9,7 @@ pub mod pairs;
 use super::files::{Failures, failed};
 use crate::cli::names as shown;
 use holdfast_common::error::{ClientError, Failed};
+use holdfast_daemon::printable::{AsPrintable, inert};
 use holdfast_fuse::control;
 use holdfast_proto::pb::{Digest, FileKind};
 use names::{Names, open_in};
@@ -129,7 +130,7 @@ fn line(change: &str, sign: char, path: &Path, entry: &Digest, what: &[&str], js
     if !json {
         let slash = if entry.kind() == FileKind::Directory { "/" } else { "" };
         let what = if what.is_empty() { String::new() } else { format!("  ({})", what.join(", ")) };
-        return format!("{sign} {}{slash}{what}\n", shown::for_people(path));
+        return format!("{sign} {}{slash}{what}\n", path.printable());
     }
     let fields: [(&str, Value); 4] = [
         ("change", change.into()),
@@ -139,7 +140,7 @@ fn line(change: &str, sign: char, path: &Path, entry: &Digest, what: &[&str], js
     ];
     let mut line: Map<_, _> = fields.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
     shown::set(&mut line, "path", path);
-    format!("{}\n", Value::Object(line))
+    format!("{}\n", inert(&Value::Object(line).to_string()))
 }
 
 /// Opens a top, and returns its device too.

@@ -17,6 +17,7 @@ use holdfast_admin::operator::Operator;
 use holdfast_admin::time;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::findings::quote;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_proto::date::rfc3339;
 use indicatif::{ProgressBar, ProgressStyle};
 use past::Past;
@@ -115,7 +116,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
 }
 
 fn refused(path: &Path, why: &str) -> ClientError {
-    ClientError::Failed(format!("{}: {why}", path.display()))
+    ClientError::Failed(format!("{}: {why}", path.printable()))
 }
 
 fn is_changed(item: &&Item) -> bool {
@@ -219,7 +220,7 @@ impl Run<'_> {
             self.is_agreed = true;
             return Ok(());
         }
-        let shown = self.shown.display();
+        let shown = self.shown.printable();
         if is_top && top.action == Action::Remove {
             self.ask(&format!("{shown} did not exist at {}. Remove it?", time::show(self.report.time)))?;
         }

@@ -6,6 +6,7 @@ use crate::cli::output::Output;
 use crate::cli::{names, print_line};
 use holdfast_admin::time;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::pb::FileKind;
 use serde_json::{Map, Value, json};
@@ -52,7 +53,7 @@ impl Report {
     /// # Errors
     /// The last failure.
     pub fn print(&self, top: &Path, is_dry: bool, output: Output) -> Result<(), ClientError> {
-        let shown = |path: &Path| names::for_people(path_below(top, path).as_os_str().as_bytes());
+        let shown = |path: &Path| path_below(top, path).printable().to_string();
         let (count, then) = (self.changes.len(), time::show(self.time));
         if output.json {
             output.change(self.has_changed, self.to_json(top), "");

@@ -3,6 +3,7 @@
 
 use crate::cli::mounted::files::failed;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_proto::limits::XATTR_VALUE_BYTES_MAX;
 use holdfast_proto::xattr::{SKIPPED, skipped_in};
 use holdfast_rules::apply::trash_notes::{self, Entry};
@@ -57,7 +58,7 @@ pub fn hours(dir: &Path, device: u64) -> Result<Vec<PathBuf>, ClientError> {
     let is_here = |dir: &&Path| fs::metadata(dir).is_ok_and(|about| about.dev() == device);
     let trash = dir.ancestors().take_while(is_here).last().unwrap_or(dir).join(".trash");
     let listed = fs::read_dir(&trash).map_err(|error| match error.kind() {
-        ErrorKind::NotFound => ClientError::Failed(format!("{}: there is no trash", trash.display())),
+        ErrorKind::NotFound => ClientError::Failed(format!("{}: there is no trash", trash.printable())),
         ErrorKind::PermissionDenied => ClientError::Failed(
             "only root can bring files back, until this mount and all nodes run version 0.9".to_owned(),
         ),

@@ -16,6 +16,7 @@ use holdfast_admin::operator::Operator;
 use holdfast_admin::time;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::findings::quote;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_proto::date::rfc3339;
 use plan::{Found, Plan};
 use renames::Renames;
@@ -92,7 +93,7 @@ fn open_dir(path: &Path) -> Result<Arc<File>, ClientError> {
 
 impl Run<'_> {
     fn refused(&self, why: &str) -> ClientError {
-        ClientError::Failed(format!("{}: {why}", self.args.path.display()))
+        ClientError::Failed(format!("{}: {why}", self.args.path.printable()))
     }
 
     fn bring_back(&mut self) -> Result<Plan, ClientError> {
@@ -190,7 +191,7 @@ impl Run<'_> {
         let Tally { count, taken_count, ref missing, .. } = self.tally;
         let Args { dry_run, output, .. } = *self.args;
         let whole = |path: &Path| path_below(self.to, path);
-        let shown = |path: &Path| names::for_people(whole(path).as_os_str().as_bytes());
+        let shown = |path: &Path| whole(path).printable().to_string();
         let lines: Vec<String> = missing.iter().map(|(path, why)| format!("{}: {why}", shown(path))).collect();
         let mut listed: Vec<&Path> = plan.steps.iter().filter(|_| dry_run).map(|step| step.path.as_path()).collect();
         listed.sort_unstable();

@@ -1,6 +1,7 @@
 //! Hands the lines of one batch to their consumer. A consumer that does not read cannot keep a signal from ending it.
 
 use crate::cli::stop::Stop;
+use holdfast_daemon::printable::inert;
 use holdfast_daemon::task;
 use holdfast_volume::Error;
 use nix::sys::signal::{Signal, killpg};
@@ -29,7 +30,7 @@ pub async fn print(lines: Vec<String>, stop: &mut Stop) -> Result<Delivered, Err
     let mut printing = task::spawn_blocking(move || {
         // Line by line, because a pipe takes a short write whole or not at all.
         for line in lines {
-            io::stdout().write_all(line.as_bytes())?;
+            io::stdout().write_all(inert(&line).as_bytes())?;
             printed.fetch_add(1, SeqCst);
         }
         io::stdout().flush()

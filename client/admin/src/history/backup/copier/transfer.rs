@@ -12,6 +12,7 @@ use futures::{Stream, StreamExt, TryStreamExt};
 use holdfast_blocks::object::{Extent, ObjectError, ObjectStore, Priority};
 use holdfast_blocks::{BlockError, Bucket, Flaw};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_proto::slice_id;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -163,8 +164,8 @@ impl<'a> Transfer<'a> {
         let paths = self.job.upkeep.paths(&inos).await.unwrap_or_default();
         for (ino, error) in flaws {
             let path = paths.iter().find(|path| path.ino == ino);
-            let path = path.map_or("no name".into(), |found| String::from_utf8_lossy(&found.path));
-            self.job.operator.remark(&format!("warning: cannot copy inode {ino} ({path:?}): {error}"));
+            let path = path.map_or("no name".printable(), |found| found.path.printable());
+            self.job.operator.remark(&format!("warning: cannot copy inode {ino} ({path}): {error}"));
         }
     }
 
