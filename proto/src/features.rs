@@ -158,10 +158,14 @@ pub enum Feature {
     UsageReports,
     /// A user can ask who has a file, and for their own quotas.
     UserQueries,
+    /// The cluster records which ranges of a file have changed, so a commit can give way to just those bytes.
+    WriteHistory,
+    /// A client's next session may commit the slices of one that has timed out, and `gc` spares them meanwhile.
+    SliceTakeover,
 }
 
 impl Feature {
-    /// The level that brings the feature. Version 0.1 has level 0, and each minor version up to 0.9 has one more.
+    /// The level that brings the feature. Version 0.1 has level 0, and each later minor version has one more.
     pub const fn level(self) -> u32 {
         use Feature::*;
         match self {
@@ -188,6 +192,7 @@ impl Feature {
             OrphanUse | WideDelegations | Listings => 8,
             DerivedKeys | BackupFindings => 8,
             TrashLimit | SnapshotSchedules | UsageReports | UserQueries => 8,
+            WriteHistory | SliceTakeover => 9,
         }
     }
 

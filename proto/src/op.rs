@@ -127,7 +127,8 @@ operations! {
     RmdirOp => Rmdir, "rmdir", RemovedReply, User, Changes, [];
     RenameOp => Rename, "rename", RemovedReply, User, Changes, [];
     SetattrOp => Setattr, "setattr", EntryReply, User, Changes, [];
-    CommitWriteOp => CommitWrite, "commit_write", EntryReply, User, Grows, [slices <= COMMIT_SLICES_MAX];
+    CommitWriteOp => CommitWrite, "commit_write", EntryReply, User, Grows,
+        [slices <= COMMIT_SLICES_MAX, merged <= COMMIT_SLICES_MAX, spared <= COMMIT_SLICES_MAX];
     FallocateOp => Fallocate, "fallocate", RangeReply, User, Grows, [];
     CopyFileRangeOp => CopyFileRange, "copy_file_range", RangeReply, User, Grows, [];
     SetXattrOp => SetXattr, "set_xattr", EntryReply, User, Grows, [];

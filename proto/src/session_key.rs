@@ -12,6 +12,12 @@ pub fn of_uuid(uuid: &[u8; 16]) -> u64 {
     u64::from_le_bytes([a, b, c, d, e, f, g, h])
 }
 
+/// A uuid that has this key, and is otherwise `random`.
+pub fn uuid_with(key: u64, mut random: [u8; 16]) -> [u8; 16] {
+    random[..8].copy_from_slice(&key.to_le_bytes());
+    random
+}
+
 /// The key that the state stores. The node that receives a request mixes in the sender's identity from its certificate.
 /// So a stolen key is useless with another certificate. Never 0, which marks requests from before there were keys.
 pub fn bound(key: u64, identity: &str) -> u64 {

@@ -217,6 +217,10 @@ fn of_files(random: &mut StdRng, session: u64) -> Op {
                 written,
                 found_version,
                 appended_at,
+                late: maybe(random, order_point),
+                merged: Vec::from_iter(maybe(random, byte_range)),
+                spared: Vec::from_iter(maybe(random, byte_range)),
+                found_size: place(random),
             })
         }
         3 => {
@@ -494,4 +498,13 @@ pub fn ask(random: &mut StdRng) -> Ask {
 pub fn creds(random: &mut StdRng) -> pb::Creds {
     let uid = pick(random, &[0, 0, 0, 1000, u32::MAX]);
     pb::Creds { uid, gid: uid, groups: vec![random.random_range(0..3)] }
+}
+
+fn order_point(random: &mut StdRng) -> pb::OrderPoint {
+    let time = maybe(random, time).and_then(|set| set.time);
+    pb::OrderPoint { version: small(random).into(), time, size: maybe(random, place) }
+}
+
+fn byte_range(random: &mut StdRng) -> pb::ByteRange {
+    pb::ByteRange { start: place(random), end: place(random) }
 }

@@ -18,6 +18,7 @@ use holdfast_rules::store::replica_record::Replicas;
 use holdfast_rules::store::slot_record::{LapsedSession, SlotRecord};
 use holdfast_rules::store::totals_record::{Counted, Holes, Sums, Totals};
 use holdfast_rules::store::upkeep_record::Upkeep;
+use holdfast_rules::store::write_history_record::{Change, Precision, WriteHistory};
 use holdfast_tests::fuzz::{Decoder, Law};
 use pb::FileKind;
 use rand::RngExt;
@@ -261,6 +262,16 @@ fn sessions_and_slots() {
         key: number(random),
         at_sec: number(random) as i64,
         slots_count: small(random),
+        may_be_taken_over: random.random(),
+    });
+    check("record-write-history", Law::Canonical, |random| {
+        let change = |precision| Change {
+            range: number(random)..number(random),
+            version: number(random),
+            time: stamp(random),
+            precision,
+        };
+        WriteHistory([Precision::Exact, Precision::Growth, Precision::Coarse].map(change).into())
     });
 }
 

@@ -280,6 +280,9 @@ impl Generator {
         let appended_at = self.rng.random_bool(0.3).then(|| slices.iter().map(start_of).min().unwrap_or(0));
         let kill_priv = self.id() == 0;
         let (is_accepted, is_late) = (kill_priv, kill_priv && written.is_some());
+        let late = pb::OrderPoint { version: self.rng.random_range(0..=found_version), time: None, size: Some(0) };
+        let start = slices.first().map_or(0, start_of) + self.rng.random_range(0..100);
+        let range = pb::ByteRange { start, end: start + self.rng.random_range(0..100) };
         pb::CommitWriteOp {
             ino: self.ino(),
             slices,
@@ -290,6 +293,10 @@ impl Generator {
             is_accepted,
             is_late,
             is_seen: [None, Some(false), Some(true)][self.rng.random_range(0..3)],
+            late: self.rng.random_bool(0.2).then_some(late),
+            spared: Vec::from_iter(self.rng.random_bool(0.1).then_some(range)),
+            merged: Vec::from_iter(self.rng.random_bool(0.1).then_some(range)),
+            found_size: 0,
         }
     }
 

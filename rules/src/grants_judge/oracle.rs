@@ -152,7 +152,7 @@ impl Change<'_> {
             kind::REMOVAL => !is_removed && self.is_inside(number),
             kind::SLICE => self.is_inside(number) && !self.is_frozen(number),
             kind::DENTRY | kind::SYMLINK | kind::XATTR | kind::HOME | kind::NAMED => self.is_inside(number),
-            kind::OVERHANG | kind::INLINE | kind::HOLES => self.is_inside(number),
+            kind::OVERHANG | kind::INLINE | kind::HOLES | kind::WRITE_HISTORY => self.is_inside(number),
             _ => false,
         }
     }

@@ -167,7 +167,7 @@ impl Scope {
             let is_secret = match kind {
                 // The paths of grants lead through the names of directories.
                 kind::DENTRY => is_outside && Dentry::decode(value).expect("decodes").kind != pb::FileKind::Directory,
-                kind::SLICE | kind::XATTR | kind::HOLES | kind::INLINE => is_outside,
+                kind::SLICE | kind::XATTR | kind::HOLES | kind::INLINE | kind::WRITE_HISTORY => is_outside,
                 kind::LOCK => is_outside && !self.has_locks(state, number),
                 kind::TOTALS => for_query && !self.inside.contains(&keys::parse_totals(key).expect("parses").1),
                 kind::QUOTA => is_outside && !quotas.contains(&number) && Account::of(number).is_none(),

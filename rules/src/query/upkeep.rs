@@ -8,6 +8,7 @@ use crate::apply::tree::trash;
 use crate::store::codec::Record;
 use crate::store::inode_record::SlicePiece;
 use crate::store::records::Dentry;
+use crate::store::slot_record::LapsedSession;
 use crate::store::{KvRead, StoreError, catalog_record, custody_record, gap_record, keys, read};
 use bytes::Bytes;
 use holdfast_proto::ownership;
@@ -35,8 +36,9 @@ pub fn check(view: &dyn KvRead, volume: u32, index: u64) -> Result<(usize, Plan)
 }
 
 /// Which of these slices are garbage: no piece shows them, they are not listed as deleted, and their sessions have
-/// ended. Only its own session can give a slice its first piece, and copies need an existing one. So a slice that is
-/// garbage in any state, even an old one, stays garbage. Slices of JuiceFS have no session here, so nothing can give
+/// ended, and cannot be taken over any more. Only its own session or that session's successor can give a slice its
+/// first piece, and copies need an existing one. So a slice that is garbage in any state, even an old one, stays
+/// garbage. Slices of JuiceFS have no session here, so nothing can give
 /// them a piece: JuiceFS had removed their files, or left them in its trash. Objects that the volume does not own are
 /// never garbage, and none are while another cluster may write below the same prefix.
 ///
@@ -48,7 +50,9 @@ pub fn garbage(view: &dyn KvRead, volume: u32, slice_ids: &[u64]) -> Result<Vec<
         return Ok(Vec::new());
     }
     let next_session = read::counters(view)?.next_session;
-    let live: BTreeSet<u64> = read::sessions(view)?.into_iter().map(|(id, _)| id).collect();
+    let mut live: BTreeSet<u64> = read::sessions(view)?.into_iter().map(|(id, _)| id).collect();
+    let resumable = LapsedSession::all(view)?.into_iter().filter(|(_, lapsed)| lapsed.may_be_taken_over);
+    live.extend(resumable.map(|(id, _)| id));
     let gaps = gap_record::all(view)?;
     let adopted_before = catalog_record::of(view, volume)?.adopted_before;
     let is_own = |session: u64| session < adopted_before || !ownership::is_skipped(&gaps, session);

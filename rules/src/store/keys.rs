@@ -74,6 +74,7 @@
 //!   vvvvvvvv 4b                                   CATALOG       the backups that the volume's bucket should have
 //!   vvvvvvvv 4e                                   LOSSES        data that clients had accepted and have lost
 //!   vvvvvvvv 54                                   REPAIRED      log index of the last repair; older findings are void
+//!   vvvvvvvv 55 | ino u64                         WRITE_HISTORY  which ranges of a file have changed when
 //!   vvvvvvvv 5a | directory u64 | ino u64         REMOVAL       an entry of the trash, by its former directory
 //! volume ffffffff belongs to the store itself (see sled_image) and is no part of the state.
 //! ```
@@ -324,6 +325,9 @@ pub(crate) fn removals(volume: u32, dir: u64) -> Key {
     numbered(volume, kind::REMOVAL, dir)
 }
 
+pub(crate) fn write_history(volume: u32, ino: u64) -> Key {
+    numbered(volume, kind::WRITE_HISTORY, ino)
+}
 pub(crate) fn overhang(volume: u32, ino: u64) -> Key {
     overhangs(volume).with_u64(ino)
 }

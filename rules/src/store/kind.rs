@@ -70,6 +70,7 @@ kinds! {
     SESSION_GAPS = 0x4c,
     LOSSES = 0x4e,
     REPAIRED = 0x54,
+    WRITE_HISTORY = 0x55,
     REMOVAL = 0x5a,
     NODE = 0x50,
     FOUNDING = 0x51,

@@ -39,6 +39,7 @@ pub(crate) mod token_record;
 pub mod totals_record;
 pub mod txn;
 pub mod upkeep_record;
+pub mod write_history_record;
 
 /// Storage failed. This is never an answer to a client: the node stops.
 #[derive(Debug, thiserror::Error)]

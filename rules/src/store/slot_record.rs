@@ -54,6 +54,8 @@ pub struct LapsedSession {
     pub key: u64,
     pub at_sec: i64,
     pub slots_count: u32,
+    /// It has timed out, so its client may come back, and commit its slices under the next session. Since version 2.
+    pub may_be_taken_over: bool,
 }
 
 impl LapsedSession {
@@ -75,7 +77,12 @@ impl LapsedSession {
 
 impl Record for LapsedSession {
     const KIND: u8 = kind::LAPSED_SESSION;
+    const VERSION: u8 = 2;
     const SIZE_HINT: usize = 24;
+
+    fn version(&self) -> u8 {
+        if self.may_be_taken_over { 2 } else { 1 }
+    }
 
     fn write(&self, out: &mut Writer) {
         out.u32(self.volume);
@@ -85,6 +92,12 @@ impl Record for LapsedSession {
     }
 
     fn read(input: &mut Reader<'_>) -> Result<Self, StoreError> {
-        Ok(LapsedSession { volume: input.u32()?, key: input.u64()?, at_sec: input.i64()?, slots_count: input.u32()? })
+        Ok(LapsedSession {
+            volume: input.u32()?,
+            key: input.u64()?,
+            at_sec: input.i64()?,
+            slots_count: input.u32()?,
+            may_be_taken_over: input.version == 2,
+        })
     }
 }

@@ -27,7 +27,7 @@ impl MetaClient {
             return Ok(state.session());
         }
         let opener = Opener { volume: volume.to_owned(), host: host.to_owned(), mountpoint: mountpoint.to_owned() };
-        let (op, key) = opener.open_op_of(self.link.config.pid);
+        let (op, key) = opener.open_op_of(self.link.config.pid, None);
         let answer = self.mutate_unbound(op).await?;
         let session = answer.reply.session;
         if session == 0 || session > u64::from(u32::MAX) {

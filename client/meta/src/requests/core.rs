@@ -716,8 +716,7 @@ impl Core {
 
     fn reopen(&mut self, now: Instant) {
         let Some(opener) = &self.session.owner else { return };
-        let (op, key) = opener.open_op_of(self.pid);
-        self.session.next_key = key;
+        let (op, _) = opener.open_op_of(self.pid, Some(self.session.lasting_key));
         let Some(id) = self.flights.next_id() else {
             self.session.state = State::Over(ClientError::SessionLost);
             return;
@@ -745,7 +744,7 @@ impl Core {
         });
         holdfast_common::metrics::refused(reply.is_err());
         match reply {
-            Ok(reply) => self.install(reply.session, self.session.next_key, now),
+            Ok(reply) => self.install(reply.session, self.session.lasting_key, now),
             // An administrator may grant access again.
             Err(reason @ ClientError::Refused(FsErrno::Access)) => {
                 if !matches!(self.session.state, State::Over(_)) {
@@ -789,6 +788,7 @@ impl Core {
         let session = live.id;
         info!(session, "session open");
         self.owned_dirs.iter().for_each(|owned| owned.session_began(session));
+        self.session.lasting_key = live.key;
         self.session.state = State::Live(live);
         // Named at once, so that the server knows which session this stream belongs to.
         self.keep_alive = session;

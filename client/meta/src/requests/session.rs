@@ -19,12 +19,14 @@ impl Opener {
     /// A request for a session, and the key of that session. It can be repeated, because the same uuid means the same
     /// session.
     pub fn open_op(&self) -> (pb::OpenSessionOp, u64) {
-        self.open_op_of(std::process::id())
+        self.open_op_of(std::process::id(), None)
     }
 
-    /// The same for the process that `holdfast status` shall name.
-    pub(crate) fn open_op_of(&self, pid: u32) -> (pb::OpenSessionOp, u64) {
+    /// The same for the process that `holdfast status` shall name. `key`: that of the session which the new one
+    /// replaces. With the same key, the new session may commit the slices of the old one.
+    pub(crate) fn open_op_of(&self, pid: u32, key: Option<u64>) -> (pb::OpenSessionOp, u64) {
         let uuid = random::bytes::<16>();
+        let uuid = key.map_or(uuid, |key| session_key::uuid_with(key, uuid));
         let op = pb::OpenSessionOp {
             uuid: Bytes::copy_from_slice(&uuid),
             volume: self.volume.clone(),
@@ -71,8 +73,8 @@ pub struct Session {
     pub volume: Option<u32>,
     /// We are closing the session, so it is not replaced.
     pub closing: bool,
-    /// The key of the session that is being opened to replace a lost one.
-    pub next_key: u64,
+    /// The key of the last live session. The session that replaces it gets the same one.
+    pub lasting_key: u64,
     /// When to request a session again, after access was refused.
     pub ask_again: Option<Instant>,
     /// What only this client has. Each keep-alive repeats it, so a new leader learns it too.

@@ -11,7 +11,7 @@ use holdfast_proto::pb::{self, mutation::Op, response};
 use holdfast_proto::slice_id;
 use parking_lot::Mutex;
 use prost::Message;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use tonic::Status;
 
 /// Blocks that are read back at a time, after another proxy has stored them.
@@ -32,23 +32,26 @@ fn commits_in(mutation: &pb::Mutation) -> Vec<(Option<u32>, &pb::CommitWriteOp)>
 /// Whether the bucket has all blocks that a mutation commits, with their checksums.
 pub(crate) async fn are_stored(proxy: &Proxy, holder: &Holder, mutation: &pb::Mutation) -> Result<bool, Status> {
     let mut named = Vec::new();
+    let mut sessions = BTreeSet::new();
     for piece in commits_in(mutation).into_iter().flat_map(|(_, commit)| &commit.slices) {
         if piece.slice_len == 0 {
             continue;
         }
         let has_all_checksums = piece.block_crc32c.len() == piece.slice_len.div_ceil(proxy.block_bytes) as usize;
-        if slice_id::session(piece.slice_id) != mutation.session || piece.slice_len > CHUNK_BYTES || !has_all_checksums
-        {
+        if piece.slice_len > CHUNK_BYTES || !has_all_checksums {
             return Ok(false);
         }
+        sessions.insert(slice_id::session(piece.slice_id));
         let names = slice_blocks(piece.slice_id, piece.slice_len, proxy.block_bytes);
         named.extend(names.zip(piece.block_crc32c.iter().copied()));
     }
     // The pieces of one object follow each other.
     named.dedup();
-    // A look at the block of another session would confirm a guess of its checksum.
-    if !named.is_empty() && !holder.has_session(mutation.session).await? {
-        return Ok(false);
+    // A look at the block of another token would confirm a guess of its checksum.
+    for session in sessions {
+        if !holder.has_session(session).await? {
+            return Ok(false);
+        }
     }
     let check = |(name, crc32c)| async move { Ok(blocks::checksum(proxy, holder, name).await? == Some(crc32c)) };
     stream::iter(named).map(check).buffer_unordered(READS_MAX).try_all(|is_stored| async move { is_stored }).await

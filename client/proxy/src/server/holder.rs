@@ -163,7 +163,7 @@ impl Holder {
         }
     }
 
-    /// Whether this is a live session of the token.
+    /// Whether this is a live session of the token, or one whose slices a mount of the token may take over.
     pub(crate) async fn has_session(&self, session: u64) -> Result<bool, Status> {
         if self.sessions.lock().get(&session).is_some_and(|known| known.elapsed() < ANSWER_LASTS) {
             return Ok(true);

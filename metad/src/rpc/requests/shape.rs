@@ -73,7 +73,7 @@ fn check_op(op: &mutation::Op) -> Result<(), Misshapen> {
 /// How many pieces a mutation may write. An inode that a batch names takes as long.
 pub(crate) fn slices_max(mutation: &Mutation) -> usize {
     match &mutation.op {
-        Some(mutation::Op::CommitWrite(op)) => op.slices.len(),
+        Some(mutation::Op::CommitWrite(op)) => op.slices.len() + op.spared.len(),
         // Everything in the range, at most what one commit may have.
         Some(mutation::Op::CopyFileRange(_)) => COMMIT_SLICES_MAX,
         // A step takes as long as a mutation.

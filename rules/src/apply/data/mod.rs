@@ -5,7 +5,9 @@
 //! (`RangeReply.done`). The client asks for the rest.
 
 pub(crate) mod chunk;
+pub(super) mod give_way;
 pub(crate) mod imported;
 pub(super) mod pieces;
 pub(crate) mod slices;
 pub(super) mod truncate;
+pub(super) mod write_history;

@@ -11,7 +11,8 @@ use crate::apply::changes;
 use crate::apply::context::{Context, Ruling, Stop};
 use crate::apply::data::chunk::Chunk;
 use crate::apply::data::slices::{self, end_of};
-use crate::apply::data::truncate;
+use crate::apply::data::write_history::{self, Write};
+use crate::apply::data::{give_way, truncate};
 use crate::apply::quotas::quota;
 use crate::store::inode_record::{Appends, Inode, SlicePiece};
 use crate::store::records::{SliceRefs, Stamp, Usage};
@@ -32,8 +33,18 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CommitWriteOp) ->
     let mut inode = inode::load_file(txn, cx, op.ino)?;
     check_condition(cx, &inode, op)?;
     let mut usage = read::usage(txn, cx.volume)?;
-    check_slices(&usage, cx.session, &op.slices)?;
-    let slices = &*placed(cx, &inode, op, usage.block_bytes)?;
+    let is_ordered = cx.supports_requested(Feature::WriteHistory);
+    let may_take_over = cx.supports_requested(Feature::SliceTakeover);
+    let predecessors = if may_take_over { give_way::take_over(txn, cx, &inode, op)? } else { BTreeSet::new() };
+    check_slices(&usage, |session| session == cx.session || predecessors.contains(&session), &op.slices)?;
+    let mut slices = placed(cx, &inode, op, usage.block_bytes)?;
+    if is_ordered {
+        give_way::check_merged(txn, cx, &inode, op)?;
+        let kept = give_way::kept_ranges(txn, cx, &inode, op)?;
+        if !kept.is_empty() {
+            slices = Cow::Owned(give_way::parts_outside(&slices, kept, usage.block_bytes));
+        }
+    }
     slices.iter().try_for_each(|slice| flags::check_writes(&inode, end_of(slice) - u64::from(slice.len)))?;
     let new_size = slices.iter().map(end_of).fold(inode.size, u64::max);
     if new_size > FILE_BYTES_MAX {
@@ -45,32 +56,22 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CommitWriteOp) ->
     }
     check_inline(cx, &usage, op)?;
     cx.orders.require(slices.len())?;
-    if slices.is_empty() {
+    if op.slices.is_empty() {
         announce(txn, cx, &mut inode, op)?;
         return Ok(pb::EntryReply { attr: Some(inode.to_attr()), ..Default::default() });
     }
 
     let is_append = op.appended_at.is_some() && slices.iter().all(|slice| is_behind(slice, inode.size));
     let appended_since = inode.appended_since();
-    let before = usage;
+    let usage_before = usage;
+    let inode_before = inode;
     quota::count_size(txn, cx, &mut usage, &inode, new_size)?;
-    let block_bytes = usage.block_bytes;
-    // Counted first, because a later slice of this commit may hide an earlier one.
-    for group in slices.chunk_by(are_of_one_object).filter(|group| group.len() > 1) {
-        txn.put(&keys::slice_refs(cx.volume, group[0].slice_id), &SliceRefs(group.len() as u64));
-    }
-    for slice in slices {
-        let chunk = Chunk { volume: cx.volume, ino: op.ino, number: slice.chunk, block_bytes };
-        let (piece, end) = (SlicePiece::from_wire(slice), end_of(slice));
-        match is_behind(slice, inode.size) {
-            true => chunk.append(txn, cx, &mut usage, piece)?,
-            false => chunk.lay(txn, cx, &mut usage, piece)?,
-        }
-        inode.size = inode.size.max(end);
-    }
+    lay(txn, cx, &mut usage, &mut inode, &slices)?;
+    delete_unused(txn, cx, &mut usage, op, &slices)?;
     let found_version = inode.data_version;
     let times = times_of_write(cx, &inode, op);
     inode.data_version = cx.version_after(found_version);
+    write_history::record(txn, cx, &inode_before, inode.data_version, write_of(op, &slices))?;
     if is_append && cx.supports(Feature::LateAppends) {
         inode.appends = Some(Appends { from: appended_since, through: inode.data_version });
     }
@@ -81,10 +82,61 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CommitWriteOp) ->
     }
     inode::save(txn, cx, &inode);
     changes::of_inode(txn, cx.volume, pb::ChangeKind::Written, &inode)?;
-    if usage != before {
+    if usage != usage_before {
         txn.put(&keys::usage(cx.volume), &usage);
     }
     Ok(pb::EntryReply { attr: Some(inode.to_attr()), found_version, ..Default::default() })
+}
+
+/// Puts the pieces into the file, and raises its size.
+fn lay(
+    txn: &mut Txn<'_>,
+    cx: &mut Context<'_>,
+    usage: &mut Usage,
+    inode: &mut Inode,
+    pieces: &[pb::Piece],
+) -> Result<(), StoreError> {
+    // Counted first, because a later slice of this commit may hide an earlier one.
+    for group in pieces.chunk_by(are_of_one_object).filter(|group| group.len() > 1) {
+        txn.put(&keys::slice_refs(cx.volume, group[0].slice_id), &SliceRefs(group.len() as u64));
+    }
+    for piece in pieces {
+        let chunk = Chunk { volume: cx.volume, ino: inode.ino, number: piece.chunk, block_bytes: usage.block_bytes };
+        if is_behind(piece, inode.size) {
+            chunk.append(txn, cx, usage, SlicePiece::from_wire(piece))?;
+        } else {
+            chunk.lay(txn, cx, usage, SlicePiece::from_wire(piece))?;
+        }
+        inode.size = inode.size.max(end_of(piece));
+    }
+    Ok(())
+}
+
+/// Lists the slices as deleted of which no part was `laid` into the file.
+fn delete_unused(
+    txn: &mut Txn<'_>,
+    cx: &Context<'_>,
+    usage: &mut Usage,
+    op: &pb::CommitWriteOp,
+    laid: &[pb::Piece],
+) -> Result<(), StoreError> {
+    if op.late.is_none() && op.spared.is_empty() {
+        return Ok(());
+    }
+    let mut settled: BTreeSet<u64> = laid.iter().map(|piece| piece.slice_id).collect();
+    for slice in op.slices.iter().filter(|slice| settled.insert(slice.slice_id)) {
+        slices::drop_name(txn, usage, cx.volume, &SlicePiece::from_wire(slice), cx.log_index)?;
+    }
+    Ok(())
+}
+
+/// The commit for the history of its file. Late data gets its own time, so the rest of that data does not give way.
+fn write_of(op: &pb::CommitWriteOp, laid: &[pb::Piece]) -> Write {
+    let ranges = laid.iter().map(give_way::range_of).collect();
+    match op.late {
+        Some(late) => Write::Late(ranges, late.time.unwrap_or_default().into()),
+        None => Write::Ranges(ranges),
+    }
 }
 
 /// ESTALE if the commit is conditional, and another change has superseded its data.
@@ -189,16 +241,16 @@ fn written_at(cx: &Context<'_>, found_version: u64, op: &pb::CommitWriteOp) -> O
 }
 
 /// EINVAL for invalid slices: outside of their chunk or of their own data, without their checksums, named twice, only a
-/// part of their object, or numbered by another session (the upper half of a slice id). So nobody can commit what an
-/// ended session left behind.
-fn check_slices(usage: &Usage, session: u64, slices: &[pb::Piece]) -> Ruling<()> {
+/// part of their object, or numbered by a session that is not the client's own (the upper half of a slice id). So nobody
+/// can commit what another client left behind.
+fn check_slices(usage: &Usage, is_own: impl Fn(u64) -> bool, slices: &[pb::Piece]) -> Ruling<()> {
     let is_sound = |slice: &pb::Piece| {
         let hole = slice.slice_id == 0;
         let blocks_count = slice.slice_len.div_ceil(usage.block_bytes.max(1)) as usize;
         slices::is_within_bounds(slice)
             && (!hole || slice.slice_len == 0)
             && slice.block_crc32c.len() == blocks_count
-            && (hole || slice_id::session(slice.slice_id) == session)
+            && (hole || is_own(slice_id::session(slice.slice_id)))
             && (slice.slice_offset == 0 || blocks_count == 1)
     };
     let mut ids = BTreeSet::new();

@@ -5,6 +5,7 @@ use crate::apply::attributes::{flags, inode};
 use crate::apply::changes;
 use crate::apply::context::{Context, Ruling, Stop};
 use crate::apply::data::chunk::{Chunk, Limit};
+use crate::apply::data::write_history::{self, Write};
 use crate::apply::data::{slices, truncate};
 use crate::apply::quotas::quota;
 use crate::store::inode_record::SlicePiece;
@@ -54,8 +55,11 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CopyFileRangeOp) 
     for part in parts {
         lay(txn, cx, &mut usage, Chunk { number: part.chunk, ..laid_on }, part)?;
     }
+    let version = cx.version_after(target.data_version);
+    let copied = op.offset_out..op.offset_out + done;
+    write_history::record(txn, cx, &target, version, Write::Ranges(vec![copied]))?;
     target.size = new_size;
-    target.data_version = cx.version_after(target.data_version);
+    target.data_version = version;
     inode::note_write(txn, cx, &mut target, !cx.is_root())?;
     inode::save(txn, cx, &target);
     changes::of_inode(txn, cx.volume, pb::ChangeKind::Written, &target)?;

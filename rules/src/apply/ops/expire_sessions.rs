@@ -40,7 +40,7 @@ pub fn end(txn: &mut Txn<'_>, cx: &mut Context<'_>, sessions: &[u64], cause: Cau
         if bugs::planted(Bug::NoFencing) {
             lock::end_session(txn, &mut cx.effects, record.volume, id)?;
         } else if cause != Cause::TokenEnd && cx.supports(Feature::LapsedSlots) {
-            lapsed_slots::end(txn, cx, id, &record)?;
+            lapsed_slots::end(txn, cx, id, &record, cause == Cause::Timeout)?;
         } else {
             session::end(txn, cx, id, &record)?;
         }

@@ -7,6 +7,7 @@ use crate::apply::attributes::{flags, inode};
 use crate::apply::changes;
 use crate::apply::context::{Context, Ruling};
 use crate::apply::data::chunk::Chunk;
+use crate::apply::data::write_history::{self, Write};
 use crate::apply::data::{slices, truncate};
 use crate::apply::quotas::quota;
 use crate::store::inode_record::{Inode, SlicePiece};
@@ -64,8 +65,12 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::FallocateOp) -> R
     let before = usage;
     quota::count_size(txn, cx, &mut usage, &inode, new_size)?;
     let reached = erase(txn, cx, &mut usage, &inode, op.offset..erased_to)?;
+    let done = if reached == erased_to { op.len } else { reached - op.offset };
     if mode.zeroes || new_size > inode.size {
-        inode.data_version = cx.version_after(inode.data_version);
+        let version = cx.version_after(inode.data_version);
+        let zeroed = mode.zeroes.then_some(op.offset..op.offset + done);
+        write_history::record(txn, cx, &inode, version, Write::Zeros(zeroed))?;
+        inode.data_version = version;
     }
     inode.size = new_size;
     inode::note_write(txn, cx, &mut inode, !cx.is_root())?;
@@ -74,7 +79,6 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::FallocateOp) -> R
     if usage != before {
         txn.put(&keys::usage(cx.volume), &usage);
     }
-    let done = if reached == erased_to { op.len } else { reached - op.offset };
     Ok(pb::RangeReply { attr: Some(inode.to_attr()), done })
 }
 

@@ -23,6 +23,7 @@ struct MayHave {
     locks: bool,
     overhangs: bool,
     xattrs: bool,
+    write_histories: bool,
 }
 
 impl MayHave {
@@ -42,6 +43,7 @@ impl MayHave {
             locks: any(keys::lock)? || any(keys::lapsed)?,
             overhangs: any(keys::overhang)?,
             xattrs: any(keys::xattrs)?,
+            write_histories: any(keys::write_history)?,
         })
     }
 }
@@ -119,6 +121,9 @@ fn reclaim(
         txn.delete(&keys::inode(volume, inode.ino));
         if may_have.xattrs {
             xattr::delete_all(txn, volume, inode.ino)?;
+        }
+        if may_have.write_histories {
+            txn.delete(&keys::write_history(volume, inode.ino));
         }
         if may_have.locks {
             lock::end_file(txn, volume, inode.ino)?;

@@ -8,6 +8,7 @@ use crate::apply::attributes::{acl, flags, xattr};
 use crate::apply::changes;
 use crate::apply::context::{Context, Ruling};
 use crate::apply::data::truncate;
+use crate::apply::data::write_history::{self, Write};
 use crate::apply::quotas::quota;
 use crate::apply::tree::trash;
 use crate::store::inode_record::Inode;
@@ -172,9 +173,11 @@ fn change_size(
     if !cx.is_root() {
         inode.mode = inode::without_set_id_bits(inode.mode);
     }
-    // A truncation to the same size also supersedes data that another client has not committed yet.
+    // A truncation to the same size also cuts off data that another client has not committed yet.
     if usage.is_some() || cx.supports_with_mount(Feature::TruncationVersions) {
-        inode.data_version = cx.version_after(inode.data_version);
+        let version = cx.version_after(inode.data_version);
+        write_history::record(txn, cx, inode, version, Write::Truncation(size))?;
+        inode.data_version = version;
     }
     let Some(mut usage) = usage else { return Ok(()) };
     let is_cut = size < inode.size;

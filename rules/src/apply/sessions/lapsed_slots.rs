@@ -15,6 +15,7 @@ use crate::apply::outcome::{Effects, Verdict};
 use crate::store::records::Session;
 use crate::store::slot_record::LapsedSession;
 use crate::store::{KvRead, StoreError, keys, txn::Txn};
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb;
 use std::cmp::Reverse;
 
@@ -24,11 +25,26 @@ const SESSIONS_MAX: usize = 4096;
 const SLOTS_MAX: u64 = 65_536;
 
 /// Ends a session, and keeps its slots. The caller sweeps afterwards.
-pub fn end(txn: &mut Txn<'_>, cx: &mut Context<'_>, id: u64, session: &Session) -> Result<(), StoreError> {
+pub fn end(
+    txn: &mut Txn<'_>,
+    cx: &mut Context<'_>,
+    id: u64,
+    session: &Session,
+    has_timed_out: bool,
+) -> Result<(), StoreError> {
+    let may_be_taken_over = has_timed_out && cx.supports(Feature::SliceTakeover);
     let slots_count = session::slots(txn, id)?.len() as u32;
-    let lapsed = LapsedSession { volume: session.volume, key: session.key, at_sec: cx.now.sec, slots_count };
+    let lapsed =
+        LapsedSession { volume: session.volume, key: session.key, at_sec: cx.now.sec, slots_count, may_be_taken_over };
     txn.put(&keys::lapsed_session(id), &lapsed);
     session::end_keeping_slots(txn, cx, id, session)
+}
+
+/// Whether the client of a live session may commit the slices of the session `id`. All sessions of a client have the
+/// same key.
+pub(crate) fn is_predecessor(view: &dyn KvRead, id: u64, live: &Session) -> Result<bool, StoreError> {
+    let lapsed = LapsedSession::find(view, id)?;
+    Ok(lapsed.is_some_and(|lapsed| lapsed.may_be_taken_over && lapsed.volume == live.volume && lapsed.key == live.key))
 }
 
 /// The verdict on a mutation that names no live session of its sender.

@@ -125,7 +125,10 @@ fn the_oldest_sessions_are_forgotten_beyond_the_bounds() {
             let at_sec = read::clock(view).expect("reads").sec;
             let mut txn = Txn::new(view);
             for id in (1 << 20..).take(others_count - 1) {
-                txn.put(&keys::lapsed_session(id), &LapsedSession { volume: 1, key: 0, at_sec, slots_count });
+                txn.put(
+                    &keys::lapsed_session(id),
+                    &LapsedSession { volume: 1, key: 0, at_sec, slots_count, may_be_taken_over: false },
+                );
             }
             txn.into_batch()
         });
