@@ -56,7 +56,7 @@ fn with_line(fstab: &str, line: &str, dir: &Path) -> String {
     let same_place = |old: &str| {
         let mut fields = old.split_ascii_whitespace();
         let (source, target, kind) = (fields.next(), fields.next(), fields.next());
-        let is_at_dir = target.is_some_and(|target| unescape(target) == dir.as_os_str());
+        let is_at_dir = target.is_some_and(|target| unescape(target.as_bytes()) == dir.as_os_str());
         !source.is_some_and(|source| source.starts_with('#')) && is_at_dir && kind == Some("holdfast")
     };
     let mut lines: Vec<&str> = fstab.lines().filter(|old| !same_place(old)).collect();
