@@ -87,6 +87,7 @@ fn fill_parcel(notes: &Notes, n: u64) {
                 in_commit,
                 writers: Vec::new(),
                 is_unshared: false,
+                order: None,
             },
         );
         let blocks = vec![kinds::DirtyBlock {
@@ -134,6 +135,10 @@ fn filled_today(n: u64) -> Notes {
         let closing = Some(kinds::Closing { fh: n, owner: 31, exiting: Some(32) });
         let unlocking = Some(kinds::Unlocking { fh: n, op: Default::default() });
         edit.put(key, &kinds::Lowering { size: n });
+        let block = kinds::BaseBlock { slice_id: n, index: 1, len: 2, crc32c: Some(3), offset: 1 };
+        let base = kinds::PageBase { end: 3, version: n, block: Some(block), ..Default::default() };
+        edit.put(key, &base);
+        edit.put(key, &kinds::WrittenBack { base });
         edit.put(key, &kinds::WideDelegation { delegation: pb::Delegation { since: n, locks: Vec::new() } });
         edit.put(key, &kinds::Abandoned { ino: n, changes_inode: true, closing, unlocking });
         let logs = vec!["/log".into()];

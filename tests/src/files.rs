@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -60,4 +61,18 @@ pub fn copy_range(from: &File, to: &File, len: usize) -> usize {
 pub fn write_key(path: impl AsRef<std::path::Path>, text: impl AsRef<[u8]>) {
     std::fs::write(&path, text).expect("writes a key");
     std::fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o600)).expect("closes a key");
+}
+
+/// Writes `start` at the beginning of a file, and then so many scattered bytes that the cluster's history of the file
+/// can no longer tell which were written. Unsaved data of another client between them is then lost.
+pub fn write_scattered(path: PathBuf, start: &'static [u8]) {
+    crate::process::with_own_fds(move || {
+        let file = File::options().write(true).open(path).expect("opens");
+        file.write_all_at(start, 0).expect("writes");
+        let offsets = (start.len() as u64 + 1..).step_by(2).take(1500);
+        for offset in offsets {
+            file.write_all_at(b".", offset).expect("writes");
+        }
+        file.sync_all().expect("syncs");
+    });
 }

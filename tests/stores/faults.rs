@@ -367,8 +367,9 @@ fn what_a_close_could_not_save_never_comes_over_what_others_wrote_since() {
     fs::write(there.path("f"), b"newer").unwrap();
     proxy.heal();
 
-    process::wait_for("the loss", || here.log_text().contains("could not be saved is lost").then_some(()));
-    assert_eq!(open.sync_all().unwrap_err().raw_os_error(), Some(libc::EIO));
+    process::wait_for("the data to give way", || open.sync_all().ok());
+    assert!(!here.log_text().contains("could not be saved is lost"));
+    assert_eq!(fs::read(here.path("f")).unwrap(), b"newer");
     drop(open);
     let file = fs::File::options().write(true).open(here.path("f")).unwrap();
     file.write_all_at(b"!", 5).unwrap();

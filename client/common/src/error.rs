@@ -39,8 +39,8 @@ pub enum ClientError {
     /// The same because of another error.
     #[error("{}", chain(&**.0))]
     Caused(#[source] Arc<Failed>),
-    /// Unsaved data that nobody waited for was dropped.
-    #[error("another client has changed the file before its data was saved")]
+    /// Unsaved data that nobody waited for was dropped, because the cluster cannot order it among later changes.
+    #[error("another client has changed the file before its data was saved, and may have overwritten that data")]
     Superseded,
     /// The cluster has not taken what `--writeback` had answered.
     #[error("operations that this mount had answered are lost")]

@@ -21,7 +21,9 @@ use std::ops::Range;
 
 mod batch;
 mod dropping;
+mod extent;
 pub mod keeping;
+mod ordering;
 mod packing;
 mod renaming;
 mod sharing;
@@ -29,6 +31,7 @@ mod sharing;
 pub use batch::Batch;
 pub(crate) use dropping::Removal;
 use keeping::Unnoted;
+pub use renaming::{Foreign, Renewal};
 use sharing::Shared;
 
 /// First capacity of a buffer, bytes. A small file must not take the memory of a whole block.
@@ -79,6 +82,8 @@ pub struct Author {
     pub session: SessionId,
     /// With O_APPEND: the data belongs behind the end of the file, wherever that is at the commit.
     pub appends: bool,
+    /// The same write(2) appends further bytes behind these.
+    pub continues: bool,
 }
 
 #[derive(Debug)]
@@ -91,6 +96,10 @@ struct DirtySlice {
     len: u32,
     /// As `Author::appends`.
     appended: bool,
+    /// It ends within an appending write(2), so no commit should end with it.
+    is_continued: bool,
+    /// Nobody waits for it, so it gives way to the changes after this point. It takes no further writes.
+    late: Option<pb::OrderPoint>,
     /// Takes no further writes.
     sealed: bool,
     /// Where its bytes are, if they are in an object with those of other slices.
@@ -138,6 +147,7 @@ impl DirtySlice {
     fn takes(&self, part: &ChunkPart, author: Author) -> bool {
         let from = if author.appends { self.end() } else { self.open_from() };
         !self.sealed
+            && self.late.is_none()
             && self.chunk == part.chunk
             && self.appended == author.appends
             && SessionId::of_slice(self.slice_id) == author.session
@@ -328,33 +338,6 @@ impl Dirty {
         self.seq_next - 1
     }
 
-    /// End of the furthest dirty byte in the file.
-    pub fn end(&self) -> Option<u64> {
-        self.slices.iter().map(|slice| slice.start() + u64::from(slice.len)).max()
-    }
-
-    pub fn overlaps(&self, range: &Range<u64>) -> bool {
-        self.slices.iter().any(|slice| slice.start() < range.end && range.start < slice.start() + u64::from(slice.len))
-    }
-
-    /// The part of each slice that lies in a range.
-    pub fn within(&self, range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
-        let whole = self.slices.iter().map(|slice| slice.start()..slice.start() + u64::from(slice.len));
-        whole.filter_map(move |slice| overlap(&slice, &range))
-    }
-
-    /// Where the first appended data is, and the end of what was written before it.
-    pub fn appended_at(&self) -> Option<(u64, u64)> {
-        let mut before = 0;
-        for slice in &self.slices {
-            if slice.appended {
-                return Some((slice.start(), before));
-            }
-            before = before.max(slice.start() + u64::from(slice.len));
-        }
-        None
-    }
-
     /// Takes `data`, which is all of `part`, and `memory` for it. A rewrite in place gives unused memory back. `new_id`
     /// returns the id of a new slice of the writer's session.
     pub fn write(
@@ -384,6 +367,8 @@ impl Dirty {
                 chunk_offset: part.offset,
                 len: 0,
                 appended: author.appends,
+                is_continued: false,
+                late: None,
                 sealed: false,
                 shared: None,
                 blocks: Vec::new(),
@@ -392,6 +377,7 @@ impl Dirty {
             self.slices.len() - 1
         });
         let slice = &mut self.slices[index];
+        slice.is_continued = author.continues;
         slice.write(part.offset, data, &mut memory, self.block_bytes, self.arena.as_ref(), &mut jobs);
         let first = (part.offset - slice.chunk_offset) / self.block_bytes;
         self.unnoted.add(slice.seq, first as usize..slice.blocks.len());
@@ -439,15 +425,19 @@ impl Dirty {
         self.make_objects(&inline, new_id)
     }
 
-    /// The slices with bytes in this block: one, or those that share its object.
-    fn owners(&mut self, seq: u64, id: BlockId) -> impl Iterator<Item = &mut DirtySlice> {
+    /// The places of the slices with bytes in this block: one, or those that share its object.
+    fn owner_places(&self, seq: u64, id: BlockId) -> Range<usize> {
         let first = self.slices.partition_point(|slice| slice.seq < seq);
-        self.slices.iter_mut().skip(first).take_while(move |slice| slice.place().slice_id == id.slice_id)
+        first..first + self.slices.range(first..).take_while(|slice| slice.place().slice_id == id.slice_id).count()
+    }
+
+    fn owners(&mut self, seq: u64, id: BlockId) -> impl Iterator<Item = &mut DirtySlice> {
+        self.slices.range_mut(self.owner_places(seq, id))
     }
 
     /// The first byte in the file of the slices in an upload. None: they were dropped.
-    pub fn start_of(&mut self, job: &UploadJob) -> Option<u64> {
-        self.owners(job.seq, job.id).map(|slice| slice.start()).min()
+    pub fn start_of(&self, job: &UploadJob) -> Option<u64> {
+        self.slices.range(self.owner_places(job.seq, job.id)).map(DirtySlice::start).min()
     }
 
     /// A block is durable. False: its slices were dropped meanwhile.

@@ -3,11 +3,11 @@
 
 use crate::Data;
 use crate::chunk_writer::keeping::{kept_slices, stored_blocks};
-use crate::inode::{Inode, Sharing, State, Times};
+use crate::file_state::{Discard, FileState, Inherited};
+use crate::inode::Inode;
 use crate::loss::{Losses, TRACKED_LOSS};
 use crate::open_file::OpenFile;
-use crate::write_time::WriteTime;
-use crate::writers::Writers;
+use crate::page_bases::PageBases;
 use bytes::Bytes;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
@@ -43,12 +43,12 @@ fn loss_of(note: &kinds::File) -> Option<ClientError> {
 impl<M: MetaApi> Data<M> {
     /// The full blocks that `pack_dirty` would give now.
     pub fn payloads(&self) -> Vec<Bytes> {
-        self.unkept().flat_map(|inode| inode.state.lock().dirty.payloads()).collect()
+        self.unkept().flat_map(|inode| inode.state.lock().dirty().payloads()).collect()
     }
 
     /// The files whose data would die with this process.
     fn unkept(&self) -> impl Iterator<Item = Arc<Inode>> {
-        let is_unkept = |state: &State| state.is_dirty() && state.dirty.has_unkept();
+        let is_unkept = |state: &FileState| state.is_dirty() && state.dirty().has_unkept();
         self.files.all().into_iter().filter(move |inode| is_unkept(&inode.state.lock()))
     }
 
@@ -56,8 +56,8 @@ impl<M: MetaApi> Data<M> {
     pub fn pack_dirty(&self, parcel: &mut Parcel<'_>) {
         for inode in self.unkept() {
             let state = inode.state.lock();
-            parcel.put((inode.ino.get(), 0), &kinds::DirtyFile { in_commit: state.in_commit.clone(), ..state.pack() });
-            for (seq, mut slice) in state.dirty.pack() {
+            parcel.put((inode.ino.get(), 0), &state.pack());
+            for (seq, mut slice) in state.dirty().pack() {
                 slice.blocks.iter_mut().for_each(|block| block.payload = parcel.refer(&mut block.bytes));
                 parcel.put((inode.ino.get(), seq), &slice);
             }
@@ -75,6 +75,7 @@ impl<M: MetaApi> Data<M> {
         self.writer.slice_ids().resume(found);
         losses.resume(found);
         self.uploader.set_recovering(parcel.is_none());
+        self.files.all().iter().for_each(|inode| self.resume_bases(inode.ino, found));
         let mut damaged = Vec::new();
         for ((number, _), noted) in found.all::<kinds::File>() {
             let ino = Ino::new(number);
@@ -85,15 +86,10 @@ impl<M: MetaApi> Data<M> {
                 edit.remove::<kinds::Late>((number, 0));
                 edit.remove::<kinds::File>((number, 0));
             };
-            if noted.is_dirty
-                && !self.files.is_open(ino)
-                && let Some(left) = self.left(ino, found, parcel)
-            {
+            if noted.is_dirty && !self.files.is_open(ino) && self.left(ino, found, parcel).is_some() {
                 // It is closed, and its data is still unsaved.
-                let file = self.open(&pb::Attr { ino: number, ..pb::Attr::default() });
-                let state = &mut *file.inode.state.lock();
-                state.handles = 0;
-                state.late = Some(kinds::Late { version: left.file.version, since: None });
+                self.open(&pb::Attr { ino: number, ..pb::Attr::default() }).inode.state.lock().closed();
+                self.resume_bases(ino, found);
             }
             let commit = found.get::<kinds::Answer>((COMMIT + number, 0));
             let commit = commit.map(|answer| answer.reply.and_then(|reply| pb::EntryReply::decode(reply).ok()));
@@ -122,15 +118,33 @@ impl<M: MetaApi> Data<M> {
                 continue;
             };
             inode.change_with(Some(forget), |state| match (loss, left) {
-                (Some(loss), _) => drop(state.lose(loss)),
-                (None, Some(left)) => {
-                    state.late = found.get((number, 0)).or(state.late);
-                    self.unpack(state, left, commit.flatten());
+                (Some(loss), _) => drop(state.discard(&Discard::Inherited(loss))),
+                (None, Some(Left { file, slices })) => {
+                    let inherited = Inherited { file, slices, late: found.get((number, 0)), commit: commit.flatten() };
+                    state.inherited(inherited, self.writer.pool(), Instant::now());
                 }
                 (None, None) => {}
             });
         }
+        self.forget_bases_of_closed(found);
         damaged
+    }
+
+    fn resume_bases(&self, ino: Ino, found: &Found) {
+        if let Some((inode, bases)) = self.files.get(ino).zip(PageBases::inherited(ino, found)) {
+            self.files.allow_mappings(&inode);
+            inode.change(|state| state.bases_inherited(bases));
+        }
+    }
+
+    /// The earlier process may have ended between the release of a file's last handle and that of its bases.
+    fn forget_bases_of_closed(&self, found: &Found) {
+        let is_closed = |key: &Key| !self.files.is_open(Ino::new(key.0));
+        let notes = self.files.notes();
+        let pages = found.all::<kinds::PageBase>().map(|(key, _)| key);
+        pages.filter(is_closed).for_each(|key| notes.remove::<kinds::PageBase>(key));
+        let written_back = found.all::<kinds::WrittenBack>().map(|(key, _)| key);
+        written_back.filter(is_closed).for_each(|key| notes.remove::<kinds::WrittenBack>(key));
     }
 
     /// None: the file has no dirty data, or some of it is missing.
@@ -167,26 +181,6 @@ impl<M: MetaApi> Data<M> {
         found.get::<kinds::Unstored>(key).is_some()
             && parcel.and_then(|parcel| parcel.get::<kinds::Block>(key)).is_none()
             && self.files.notes().inherited::<KeptUpload>(key).is_none()
-    }
-
-    /// `commit`: the reply to a commit that was under way, and has happened.
-    fn unpack(&self, state: &mut State, Left { file, slices }: Left, commit: Option<pb::EntryReply>) {
-        (state.size, state.version, state.own_since) = (file.size, file.version, file.version);
-        (state.quota, state.kill_priv, state.has_staged) = (Ino::new(file.quota), file.kill_priv, file.has_staged);
-        state.times = file.creds.map(|creds| Times { creds, atime: file.atime, mtime: file.mtime });
-        state.sharing = if file.is_unshared { Sharing::Unshared } else { Sharing::Shared };
-        state.write_time = WriteTime::inherited(file.shown);
-        slices.into_iter().for_each(|(seq, slice)| state.dirty.unpack(seq, slice, self.writer.pool()));
-        if let Some(reply) = commit {
-            state.dirty.remove(&file.in_commit);
-            reply.attr.iter().for_each(|attr| state.observe(attr));
-            state.late = state.late.map(|late| kinds::Late { version: state.version, ..late });
-        }
-        state.base = kinds::Late { version: state.version, since: None };
-        state.late_through = state.dirty.last_seq();
-        state.writers = Writers::inherited(&file.writers, state.dirty.last_seq());
-        state.slices_removed();
-        state.dirty_since = (!state.dirty.is_empty()).then(Instant::now);
     }
 
     /// Begins to save the data of earlier processes. Call it when the parcel is gone.

@@ -12,13 +12,16 @@
 //!   store, or with `--stage-size` on a local disk (uploader.rs).
 //! - Slices of one inode are committed in the order in which they were begun.
 //! - A block leaves this module only with the checksum that metadata has.
-//! - Dirty data is dropped only with a lasting error to every handle of the file, and an error to its next fsync.
+//! - The unsaved data of a file has one owner, `file_state::FileState`. The parts only report events to it.
+//! - Dirty data is dropped only for a `Discard` reason, with a lasting error to every handle of the file, and an error
+//!   to its next fsync.
 //!
 #![doc = include_str!("data-path.md")]
 
 use committer::Committer;
 use compactor::Compactor;
 use fetcher::Fetcher;
+use file_state::Discard;
 use files::Files;
 use flusher::Flusher;
 use holdfast_blocks::BlockStore;
@@ -37,16 +40,17 @@ use writer::Writer;
 
 pub use config::{DataConfig, Tuning};
 pub use fetcher::Seek;
-pub use files::{Limit, Shown};
+pub use file_state::{Limit, Sharing, Shown, Times};
 pub use flusher::{Cut, Scope, Unsaved};
-pub use inode::{Sharing, Times};
 pub use open_file::{OpenFile, Reading};
 pub use owners::Owners;
+pub use page_bases::DropEpoch;
 pub use payload::Payload;
 pub use prefetcher::Prefetcher;
 pub use reader::{Aim, Near};
 pub use session_id::{HasSession, SessionId};
-pub use writers::WrittenBy;
+pub use writer::WHOLE_APPEND_BYTES_MAX;
+pub use writers::{MAPPING as MAPPING_WRITER, WrittenBy};
 
 mod buffer_pool;
 mod chunk_writer;
@@ -54,6 +58,7 @@ mod committer;
 mod compactor;
 mod config;
 mod fetcher;
+mod file_state;
 mod files;
 mod flusher;
 mod hand_over;
@@ -153,7 +158,7 @@ impl<M: MetaApi> Data<M> {
         if let Err(error) = self.flusher.flush_inode(inode).await
             && shortage::is_final(&error)
         {
-            inode.give_up(&error, |state| state.handles == 0 && state.is_dirty());
+            inode.discard_if(&Discard::of_refusal(&error), |state| !state.is_open());
         }
         self.read_ahead.closed(inode.ino);
         self.compactor.compact_after_close(inode.ino);

@@ -56,7 +56,7 @@ impl Losses {
         }
     }
 
-    /// Call it before the data is dropped, so that no sync finds the file clean and the loss unrecorded.
+    /// Call it while the file is locked, so that no sync finds the file clean and the loss unrecorded.
     pub(crate) fn record(&self, ino: Ino, error: &ClientError) {
         self.unreported.insert(ino);
         self.queue.push(ino.get(), cause_of(error));

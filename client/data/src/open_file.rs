@@ -1,7 +1,7 @@
 //! OpenFile: one open of a file, with what belongs to that handle alone.
 
-use crate::inode::{Inode, Sharing};
-use crate::owners::Owners;
+use crate::file_state::{FailedClose, Sharing};
+use crate::inode::Inode;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
@@ -10,6 +10,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Instant;
 
 /// One open of a file. `Data::open` makes it, and `Data::release` takes it back.
 pub struct OpenFile {
@@ -21,8 +22,8 @@ pub struct OpenFile {
     pub(crate) lone_pages_count: AtomicU64,
     /// There were writes through this handle since its last successful flush.
     pub(crate) wrote: AtomicBool,
-    /// When a close last failed to save those writes, by the cluster's clock.
-    pub(crate) close_failed_at: Mutex<Option<pb::TimeSpec>>,
+    /// The last close has failed to save those writes.
+    pub(crate) failed_close: Mutex<Option<FailedClose>>,
 }
 
 /// How far one handle has come with its file.
@@ -46,7 +47,7 @@ impl OpenFile {
             read_bytes: AtomicU64::new(0),
             lone_pages_count: AtomicU64::new(0),
             wrote: AtomicBool::new(false),
-            close_failed_at: Mutex::default(),
+            failed_close: Mutex::default(),
         }
     }
 
@@ -57,7 +58,7 @@ impl OpenFile {
     /// # Errors
     /// Times that had waited for data were not set, and no fsync has reported it yet.
     pub fn check_times(&self) -> Result<(), ClientError> {
-        self.inode.state.lock().times_refused.clone().map_or(Ok(()), Err)
+        self.inode.state.lock().times_refusal().map_or(Ok(()), Err)
     }
 
     /// # Errors
@@ -69,7 +70,7 @@ impl OpenFile {
     /// Whether closes have left data of the file unsaved, because no other client can read it.
     pub fn has_unshared_data(&self) -> bool {
         let state = self.inode.state.lock();
-        state.sharing == Sharing::Unshared && !state.dirty.is_empty()
+        state.sharing() == Sharing::Unshared && !state.dirty().is_empty()
     }
 
     /// Size of an open file, with uncommitted writes.
@@ -79,19 +80,17 @@ impl OpenFile {
 
     /// The directory whose quota counts an open self. 0: none.
     pub fn quota(&self) -> Ino {
-        self.inode.state.lock().quota
+        self.inode.state.lock().quota()
     }
 
     /// Bytes of a file that this mount has compacted since it opened the self.
     pub fn compacted_bytes(&self) -> u64 {
-        self.inode.state.lock().compacted_bytes
+        self.inode.state.lock().compacted_bytes()
     }
 
     /// The first attributes of a file that was reopened.
     pub fn learn(&self, attr: &pb::Attr) {
-        let mut state = self.inode.state.lock();
-        (state.quota, state.owners) = (Ino::new(attr.quota), Owners::of(attr));
-        state.observe(attr);
+        self.inode.state.lock().learned(attr, Instant::now());
     }
 
     /// Any of the inherited handles may have written.
@@ -99,12 +98,20 @@ impl OpenFile {
         self.wrote.store(self.inode.state.lock().is_dirty(), Relaxed);
     }
 
-    /// Call it when the last descriptor of a handle is gone. If its close has failed, the program has gone on since.
-    pub fn last_descriptor_closed(&self) {
-        let since = self.close_failed_at.lock().take();
-        if since.is_some() {
-            self.inode.change(|state| state.make_late(since));
-        }
+    /// No write(2) of the file is under way, so no flush need wait for the rest of an append.
+    pub fn append_call_ended(&self) {
+        self.inode.state.lock().append_call_ended();
+        self.inode.progress.notify_waiters();
+    }
+
+    /// Whether all pages of a mappable file have their bases, also those from before it became mappable.
+    pub fn has_page_bases(&self) -> bool {
+        self.inode.state.lock().bases().is_some_and(|bases| bases.is_complete())
+    }
+
+    /// The pages from before the file became mappable have their bases now, or are being dropped.
+    pub fn old_pages_adopted(&self) {
+        self.inode.state.lock().old_pages_adopted();
     }
 
     /// Counts a read of a handle.

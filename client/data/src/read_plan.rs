@@ -43,6 +43,11 @@ pub struct Span {
 }
 
 impl Span {
+    /// Its part in a range that lies within it.
+    pub fn part(&self, range: Range<u64>) -> Span {
+        Span { source: self.source.part(range.start - self.range.start, range.end - range.start), range }
+    }
+
     /// Its block, its place in that, and how a reader of this manner fetches it. None: it needs no block.
     pub fn in_block(&self, manner: Manner) -> Option<(Block, Range<u32>, Manner)> {
         let (block, from, manner) = match (&self.source, manner) {

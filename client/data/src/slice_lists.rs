@@ -1,10 +1,7 @@
 //! Pure: the committed slices of one file that this mount knows, as lists for ranges of it. All are of one
 //! data version.
-//!
-//! Invariant: a file that can be mapped keeps a forgotten list until it is fetched again, because it says what the
-//! kernel's pages have (`page_bases.rs`).
 
-use super::layout::{hull, overlap, range_of};
+use super::layout::{overlap, range_of};
 use super::read_plan::SliceMap;
 use holdfast_proto::pb;
 use std::collections::BTreeMap;
@@ -28,14 +25,6 @@ pub struct SliceLists {
     known: BTreeMap<u64, Arc<SliceMap>>,
     /// Memory of slices that were added to `known` since they were fetched.
     added_bytes: usize,
-    /// A program can map the file for writing.
-    pub is_mappable: bool,
-    /// Forgotten lists, the newest last. They have the right bytes, but other slices may have replaced theirs.
-    retired: Vec<Arc<SliceMap>>,
-    /// So many of them are being fetched again.
-    relisted_count: usize,
-    /// The kernel may have pages in this range whose slices are not in `known`.
-    unlisted: Range<u64>,
 }
 
 impl SliceLists {
@@ -45,9 +34,8 @@ impl SliceLists {
         (map.range().end > offset).then_some(map)
     }
 
-    /// All lists that say what pages have. Later ones are more recent.
-    pub fn of_pages(&self) -> impl DoubleEndedIterator<Item = &Arc<SliceMap>> {
-        self.retired.iter().chain(self.known.values())
+    pub fn all(&self) -> impl Iterator<Item = &Arc<SliceMap>> {
+        self.known.values()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -70,12 +58,7 @@ impl SliceLists {
         if !grown.is_empty() {
             self.know_end(grown);
         }
-        for range in slices.iter().map(range_of) {
-            if self.is_mappable && self.at(range.start).is_none_or(|map| map.range().end < range.end) {
-                self.retire(Arc::new(SliceMap::of_hole(range)));
-            }
-        }
-        for map in self.known.values_mut().chain(&mut self.retired) {
+        for map in self.known.values_mut() {
             let known = map.range().clone();
             for slice in slices.iter().filter(|slice| overlap(&range_of(slice), &known).is_some()) {
                 Arc::make_mut(map).add(slice);
@@ -106,35 +89,7 @@ impl SliceLists {
     }
 
     pub fn forget_if(&mut self, is_due: impl Fn(&SliceMap) -> bool) {
-        let forgotten: Vec<_> = self.known.extract_if(.., |_, map| is_due(map)).collect();
-        forgotten.into_iter().for_each(|(_, map)| self.retire(map));
-    }
-
-    fn retire(&mut self, map: Arc<SliceMap>) {
-        if !self.is_mappable {
-            return;
-        }
-        self.unlisted = hull(&self.unlisted, map.range());
-        if self.retired.len() < LISTS_MAX {
-            self.retired.push(map);
-        }
-    }
-
-    /// Takes all lists away, because the file has a new data version. `is_foreign`: the pages are stale now.
-    pub fn take(&mut self, is_foreign: bool) -> SliceLists {
-        let is_mappable = self.is_mappable;
-        let old = std::mem::replace(self, SliceLists { is_mappable, ..SliceLists::default() });
-        if is_mappable && !is_foreign {
-            self.unlisted = old.of_pages().fold(old.unlisted.clone(), |all, map| hull(&all, map.range()));
-        }
-        old
-    }
-
-    /// The range whose lists must be fetched again. Drops the lists that were retired before the last call.
-    pub fn take_unlisted(&mut self) -> Range<u64> {
-        self.retired.drain(..self.relisted_count);
-        self.relisted_count = self.retired.len();
-        std::mem::take(&mut self.unlisted)
+        self.known.retain(|_, map| !is_due(map));
     }
 }
 
@@ -154,19 +109,8 @@ mod tests {
         for _ in 1..100 {
             lists.add(&[slice(1 << 16)], 0..0);
             assert!(lists.added_bytes <= ADDED_BYTES_MAX);
-            was_cleared |= lists.of_pages().next().is_none();
+            was_cleared |= lists.is_empty();
         }
         assert!(was_cleared);
-    }
-
-    #[test]
-    fn a_mappable_file_keeps_forgotten_lists_until_they_are_fetched_again() {
-        let mut lists = SliceLists { is_mappable: true, ..SliceLists::default() };
-        lists.add(&[slice(10)], 0..10);
-        lists.forget();
-        assert!(lists.at(0).is_none() && lists.of_pages().count() == 1);
-        assert_eq!(lists.take_unlisted(), 0..10);
-        assert!(lists.of_pages().count() == 1 && lists.take_unlisted().is_empty());
-        assert_eq!(lists.of_pages().count(), 0);
     }
 }

@@ -67,16 +67,13 @@ impl Uploader {
         let name = job.id.name(len);
         let (body, crc32c) = sums::seal(job.bytes.clone());
         if bugs::planted(Bug::LateUpload) {
-            inode.state.lock().dirty.stored(job.seq, job.id, len, crc32c);
+            inode.state.lock().upload_succeeded(&job, crc32c);
             self.blocks.cache.insert(job.id, job.bytes.clone());
             inode.progress.notify_waiters();
             tokio::time::sleep(LATE).await;
         }
         crash_point(Point::UploadBegin);
-        let extends = {
-            let mut state = inode.state.lock();
-            state.dirty.start_of(&job).is_some_and(|start| start >= state.size)
-        };
+        let extends = inode.state.lock().is_extended_by(&job);
         let is_staged = extends && self.stage(inode, &job, &body).await;
         if is_staged {
             self.blocks.store.share(name, &body).await;
@@ -93,7 +90,7 @@ impl Uploader {
             Ok(()) => {
                 crash_point(Point::UploadDone);
                 self.cache_upload(inode, &job, extends);
-                let wanted = inode.change(|state| state.dirty.stored(job.seq, job.id, len, crc32c));
+                let wanted = inode.change(|state| state.upload_succeeded(&job, crc32c));
                 if !wanted {
                     // The slice was dropped during the upload, so no commit refers to this block.
                     self.blocks.cache.remove(job.id);
@@ -106,17 +103,13 @@ impl Uploader {
                 let ino = inode.ino.get();
                 tracing::error!(ino, key = %name, %error, "upload failed; the data is kept and tried again");
                 let error = self.upload_error(error);
-                inode.state.lock().dirty.failed(job, &error);
+                inode.state.lock().upload_failed(job, &error);
             }
         }
     }
 
     fn cache_upload(&self, inode: &Inode, job: &UploadJob, extends: bool) {
-        let streamed_bytes = {
-            let mut state = inode.state.lock();
-            state.streamed_bytes = if extends { state.streamed_bytes + job.bytes.len() as u64 } else { 0 };
-            state.streamed_bytes
-        };
+        let streamed_bytes = inode.state.lock().streamed(job.bytes.len() as u64, extends);
         if self.config.caches_uploads
             && !self.is_recovering.load(Relaxed)
             && self.streams.caches(inode.ino, streamed_bytes)
@@ -141,7 +134,7 @@ impl Uploader {
     /// Puts a block on the stage. False: upload it.
     async fn stage(&self, inode: &Inode, job: &UploadJob, body: &Body) -> bool {
         let Some(stage) = self.open_stage() else { return false };
-        inode.state.lock().has_staged = true;
+        inode.state.lock().staged();
         let name = job.id.name(job.bytes.len() as u32);
         let is_staged = stage.take(Staged { ino: inode.ino.get(), name }, body.clone()).await;
         if is_staged {

@@ -42,8 +42,8 @@ pub struct WriteTime {
 
 impl WriteTime {
     /// For data that another process has taken, and has `shown` this time for.
-    pub fn inherited(shown: Option<pb::TimeSpec>) -> WriteTime {
-        WriteTime { written: Some(Instant::now()), shown, ..WriteTime::default() }
+    pub fn inherited(shown: Option<pb::TimeSpec>, now: Instant) -> WriteTime {
+        WriteTime { written: Some(now), shown, ..WriteTime::default() }
     }
 
     pub fn shown(&self) -> Option<pb::TimeSpec> {
@@ -71,10 +71,10 @@ impl WriteTime {
     }
 
     /// A new data version has arrived. If it is somebody else's, the next commit changes the file after it.
-    pub fn observe(&mut self, attr: &pb::Attr) {
+    pub fn observe(&mut self, attr: &pb::Attr, now: Instant) {
         self.floor_ns = modified_ns(attr);
         if self.written.is_some() && self.sent != attr.mtime {
-            self.wrote(Instant::now());
+            self.wrote(now);
         }
     }
 
@@ -113,9 +113,10 @@ impl WriteTime {
     pub fn commit_begins(
         &mut self,
         is_last: bool,
+        now: Instant,
         time_at: impl FnOnce(Instant) -> pb::TimeSpec,
     ) -> Option<CommitTime> {
-        self.published = Some(Instant::now());
+        self.published = Some(now);
         self.is_open = self.shown.is_none();
         self.sent = if is_last { self.time(time_at) } else { self.interim(time_at) };
         self.is_sending = true;
@@ -168,7 +169,10 @@ mod tests {
         of.wrote(Instant::now());
         assert_eq!(of.show(&changed_at(5), |_| time(10)), Some(time(10)));
         assert_eq!(of.show(&changed_at(12), |_| time(20)), Some(time(10)));
-        assert_eq!(of.commit_begins(true, |_| time(20)), Some(CommitTime { written: time(10), is_seen: true }));
+        assert_eq!(
+            of.commit_begins(true, Instant::now(), |_| time(20)),
+            Some(CommitTime { written: time(10), is_seen: true })
+        );
         assert_eq!(of.show(&changed_at(5), |_| time(30)), Some(time(10)));
         of.commit_ended();
         of.wrote(Instant::now());
@@ -192,14 +196,14 @@ mod tests {
     fn announcements_and_the_commits_of_one_flush_have_rising_times() {
         for is_seen in [false, true] {
             let mut of = WriteTime::default();
-            of.observe(&changed_at(5));
+            of.observe(&changed_at(5), Instant::now());
             of.wrote(Instant::now());
             if is_seen {
                 of.show(&changed_at(5), |_| time(10));
             }
             let mut times = Vec::from_iter(of.interim(|_| time(10)));
             for is_last in [false, false, true] {
-                times.extend(of.commit_begins(is_last, |_| time(10)).map(|commit| commit.written));
+                times.extend(of.commit_begins(is_last, Instant::now(), |_| time(10)).map(|commit| commit.written));
                 of.commit_ended();
             }
             assert!(times.len() == 4 && times.is_sorted_by(|a, b| to_ns(*a) < to_ns(*b)), "{times:?}");
@@ -212,7 +216,10 @@ mod tests {
     fn nothing_is_shown_while_the_cluster_chooses() {
         let mut of = WriteTime::default();
         of.wrote(Instant::now());
-        assert_eq!(of.commit_begins(true, |_| time(10)), Some(CommitTime { written: time(10), is_seen: false }));
+        assert_eq!(
+            of.commit_begins(true, Instant::now(), |_| time(10)),
+            Some(CommitTime { written: time(10), is_seen: false })
+        );
         assert_eq!(of.show(&changed_at(5), |_| time(10)), None);
         of.commit_ended();
         assert_eq!(of.show(&changed_at(5), |_| time(10)), Some(time(10)));

@@ -1,16 +1,19 @@
 //! Pure: the processes that have written the unsaved data of a file. A process that has only inherited a descriptor is
 //! not among them, so its death costs the data nothing.
 
-/// A hidden process, a mapping, or a library's caller. It never counts as dead.
+/// A hidden process, or a library's caller. It never counts as dead.
 pub const UNKNOWN: u32 = 0;
+/// In place of a process: the kernel has written a mapping back, and does not say who has changed it.
+pub const MAPPING: u32 = u32::MAX;
 /// Further writers are unknown.
 const WRITERS_MAX: usize = 16;
 
 /// Where written bytes come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WrittenBy {
-    /// write(2). With `kill_priv` the commit clears set-user-ID and set-group-ID.
-    Call { kill_priv: bool, process: u32 },
+    /// write(2). With `kill_priv` the commit clears set-user-ID and set-group-ID. `continues`: the kernel sends the
+    /// rest of this append in another request.
+    Call { kill_priv: bool, process: u32, continues: bool },
     /// Whole pages, of which a program may have changed only some bytes.
     Mapping,
 }
@@ -19,7 +22,7 @@ impl WrittenBy {
     pub(super) fn process(self) -> u32 {
         match self {
             WrittenBy::Call { process, .. } => process,
-            WrittenBy::Mapping => UNKNOWN,
+            WrittenBy::Mapping => MAPPING,
         }
     }
 }
@@ -38,7 +41,7 @@ pub struct Writers(Vec<Writer>);
 impl Writers {
     pub fn wrote(&mut self, process: u32, through: u64) {
         let has_place = self.0.len() < WRITERS_MAX || self.0.iter().any(|writer| writer.process == process);
-        let process = if has_place { process } else { UNKNOWN };
+        let process = if has_place || process == MAPPING { process } else { UNKNOWN };
         self.0.retain(|writer| writer.process != process);
         self.0.push(Writer { process, through, is_dead: false });
     }
@@ -46,7 +49,7 @@ impl Writers {
     /// Those of an earlier process of the mount.
     pub fn inherited(living: &[u32], through: u64) -> Writers {
         let writer = |process: &u32| Writer { process: *process, through, is_dead: false };
-        let mut writers: Vec<_> = living.iter().take(WRITERS_MAX).map(writer).collect();
+        let mut writers: Vec<_> = living.iter().take(WRITERS_MAX + 2).map(writer).collect();
         if writers.is_empty() {
             writers.push(Writer { process: UNKNOWN, through, is_dead: true });
         }
@@ -60,7 +63,9 @@ impl Writers {
 
     /// Returns whether it was the last living writer.
     pub fn died(&mut self, process: u32) -> bool {
-        let is_it = |writer: &&mut Writer| writer.process == process && process != UNKNOWN && !writer.is_dead;
+        let is_it = |writer: &&mut Writer| {
+            writer.process == process && ![UNKNOWN, MAPPING].contains(&process) && !writer.is_dead
+        };
         let Some(writer) = self.0.iter_mut().find(is_it) else { return false };
         writer.is_dead = true;
         self.0.iter().all(|writer| writer.is_dead)
@@ -71,7 +76,7 @@ impl Writers {
     }
 
     pub fn may_include(&self, process: u32) -> bool {
-        self.0.iter().any(|writer| [process, UNKNOWN].contains(&writer.process))
+        self.0.iter().any(|writer| [process, UNKNOWN, MAPPING].contains(&writer.process))
     }
 
     pub fn all(&self) -> Vec<u32> {

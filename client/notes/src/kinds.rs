@@ -13,7 +13,7 @@ mod root;
 
 pub use abandoned::{Abandoned, Closing, Late, Unlocking};
 pub use locks::{HeldLocks, Holder, WideDelegation};
-pub use pages::{LastAppend, Lowering};
+pub use pages::{BaseBlock, LastAppend, Lowering, PageBase, WrittenBack};
 pub use root::Root;
 
 macro_rules! kinds {
@@ -35,7 +35,7 @@ kinds! {
     1 Connection, 2 Volume, 3 Session, 4 Slot, 5 Owner, 6 Step, 7 Losses, 8 Lost, 9 Unstored, 10 SliceIds, 11 File,
     12 Handle, 13 Dir, 14 Internal, 15 HeldLocks, 16 Delegation, 17 Orphan, 18 Permit, 19 Parcel,
     20 Unsynced, 30 KeptFile, 31 KeptBlock, 32 KeptUpload, 33 Inputs, 34 SharedMemory, 35 Lmdb, 36 Late,
-    37 Abandoned, 38 Lowering, 39 Guest, 40 WideDelegation,
+    37 Abandoned, 38 Lowering, 39 Guest, 40 WideDelegation, 41 PageBase, 42 WrittenBack,
     64 Answer, 65 Appended, 66 Failed, 67 Tries,
     128 DirtyFile, 129 DirtySlice, 130 Block, 131 Request, 132 Payload,
 }
@@ -409,6 +409,9 @@ pub struct DirtyFile {
     /// The file has no name, and no other client can read it.
     #[prost(bool, tag = 12)]
     pub is_unshared: bool,
+    /// Where the data is ordered if its session is lost.
+    #[prost(message, optional, tag = 13)]
+    pub order: Option<pb::OrderPoint>,
 }
 
 /// In a parcel, by inode and the order of its slices.
@@ -434,6 +437,9 @@ pub struct DirtySlice {
     pub shared: Option<pb::Piece>,
     #[prost(message, repeated, tag = 9)]
     pub blocks: Vec<DirtyBlock>,
+    /// Nobody waits for the slice, so it gives way to the changes after this point.
+    #[prost(message, optional, tag = 10)]
+    pub late: Option<pb::OrderPoint>,
 }
 
 #[derive(Clone, PartialEq, Message)]

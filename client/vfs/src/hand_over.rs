@@ -44,7 +44,11 @@ impl<M: MetaApi> Vfs<M> {
         let damaged = self.data.resume(found, parcel);
         stale.extend(damaged.iter().map(|(ino, _)| ino));
         let files = found.all::<kinds::Handle>().filter_map(|((fh, _), _)| self.files.file(Fh(fh)).ok());
-        files.filter(|handle| handle.writable).for_each(|handle| handle.file.may_have_written());
+        for handle in files.filter(|handle| handle.writable) {
+            handle.file.may_have_written();
+            // Version 0.9 notes no bases.
+            stale.extend((!handle.bypasses_pages && !handle.file.has_page_bases()).then_some(handle.ino));
+        }
         for ((fh, _), kinds::Dir { ino, keeps_atime, losses }) in found.all() {
             self.files.put_dir(Fh(fh), Ino::new(ino), keeps_atime, losses);
         }

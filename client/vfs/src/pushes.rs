@@ -95,7 +95,7 @@ fn handle<M: MetaApi>(vfs: &Arc<Vfs<M>>, event: Event) {
         Event::Reclaim(_) if vfs.options.jobs == Jobs::None => {}
         Event::Pack(_) | Event::Repack(_) if vfs.options.jobs != Jobs::All => {}
         Event::Reclaim(_) | Event::Pack(_) | Event::Repack(_) => work(&vfs.data, event),
-        Event::Deleting(slices) => vfs.meta.tell_unneeded(vfs.data.files.unneeded(slices)),
+        Event::Deleting(slices) => vfs.meta.tell_unneeded(vfs.pages.release_slices(slices)),
         Event::Who(question) => {
             let vfs = vfs.clone();
             task::spawn(async move { vfs.meta.tell_file_use(vfs.file_uses.answer(question).await) });

@@ -8,6 +8,7 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Barrier;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 const ROWS: usize = 200;
@@ -145,4 +146,70 @@ fn a_store_into_a_page_that_was_just_written_survives_a_commit_of_another_mount(
 
     let bytes = fs::read(there.join("f")).unwrap();
     assert_eq!((bytes[0], &bytes[16 * PAGE - 1..][..3]), (b'x', &b".mw"[..]));
+}
+
+#[test]
+fn a_store_after_a_hand_over_keeps_the_bytes_that_another_mount_syncs() {
+    let (meta, other) = shared::own_volume();
+    let mount = Mount::start_lasting(&meta, &[]);
+    for (name, is_killed) in [("remounted", false), ("killed", true)] {
+        fs::write(other.path(name), "..").unwrap();
+        let mut mapping = Mapping::of(&open(&mount.path(name)));
+        assert_eq!(mapping.bytes(), b"..");
+        let writer = open(&other.path(name));
+        if is_killed {
+            process::signal(mount.serving_pid(), libc::SIGKILL);
+        } else {
+            mount.remount(&[]).ok("remount");
+        }
+        mapping.bytes()[0] = b'A';
+        writer.write_all_at(b"B", 1).unwrap();
+        writer.sync_all().unwrap();
+        mapping.sync();
+        assert_eq!(fs::read(other.path(name)).unwrap(), b"AB", "{name}");
+    }
+}
+
+/// The other mount commits faster than a merge can follow.
+#[test]
+fn a_mapping_and_a_busy_writer_share_one_page() {
+    const ROUNDS: u8 = 40;
+    let paths = table(8, Some(0xee));
+    let mut mapping = Mapping::of(&open(&paths[0]));
+    let writer = open(&paths[1]);
+    let is_done = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let busy = scope.spawn(|| {
+            let mut expected = vec![0xee; 800];
+            for count in (0..).take_while(|_| !is_done.load(Relaxed)) {
+                let at = count * 7 % expected.len();
+                expected[at] = count as u8;
+                writer.write_all_at(&expected[at..=at], 800 + at as u64).unwrap();
+                writer.sync_all().unwrap();
+            }
+            expected
+        });
+        let synced: std::io::Result<()> = (1..=ROUNDS).try_for_each(|round| mapping.store(&[round], round.into()));
+        is_done.store(true, Relaxed);
+        let theirs = busy.join().unwrap();
+        synced.unwrap();
+        let bytes = fs::read(&paths[1]).unwrap();
+        assert_eq!(bytes[1..=ROUNDS.into()], Vec::from_iter(1..=ROUNDS));
+        assert!(bytes[800..] == theirs, "a commit of the mapping has undone a byte");
+    });
+}
+
+#[test]
+fn a_store_after_an_own_fallocate_keeps_the_bytes_that_another_mount_has_synced_before() {
+    let paths = table(8, Some(0xee));
+    let file = open(&paths[0]);
+    let mut mapping = Mapping::of(&file);
+    mapping.bytes()[0] = b'A';
+    let writer = open(&paths[1]);
+    writer.write_all_at(b"B", 1).unwrap();
+    writer.sync_all().unwrap();
+    nix::fcntl::fallocate(&file, nix::fcntl::FallocateFlags::empty(), 1 << 20, 10).unwrap();
+    mapping.bytes()[2] = b'C';
+    mapping.sync();
+    assert_eq!(fs::read(&paths[1]).unwrap()[..4], *b"ABC\xee");
 }

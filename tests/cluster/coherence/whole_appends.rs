@@ -12,16 +12,25 @@ const RIVAL: u8 = 2;
 
 /// Appends records with one writev(2) each.
 fn assert_records_are_whole(segment_bytes: usize, segment_count: usize, record_count: usize) {
+    let segment = vec![RECORD; segment_bytes];
+    let append = move |log: &mut File| log.write_vectored(&vec![IoSlice::new(&segment); segment_count]).unwrap();
+    assert_appends_are_whole(false, segment_bytes * segment_count, record_count, append);
+}
+
+/// `reads`: the log is open for reading too, so the writes go through the kernel's pages.
+fn assert_appends_are_whole(
+    reads: bool,
+    record_bytes: usize,
+    record_count: usize,
+    append: impl Fn(&mut File) -> usize + Send + 'static,
+) {
     let (here, there) = shared::fresh_dir_on_both();
-    let mut log = File::options().append(true).create(true).open(here.join("f")).unwrap();
+    let mut log = File::options().read(reads).append(true).create(true).open(here.join("f")).unwrap();
     let mut rival = File::options().append(true).open(there.join("f")).unwrap();
     let syncer = File::open(here.join("f")).unwrap();
-    let record_bytes = segment_bytes * segment_count;
     let writer = std::thread::spawn(move || {
-        let segment = vec![RECORD; segment_bytes];
-        let segments = vec![IoSlice::new(&segment); segment_count];
         for _ in 0..record_count {
-            assert_eq!(log.write_vectored(&segments).unwrap(), record_bytes);
+            assert_eq!(append(&mut log), record_bytes);
         }
     });
     std::thread::scope(|scope| {
@@ -46,6 +55,19 @@ fn assert_records_are_whole(segment_bytes: usize, segment_count: usize, record_c
 #[test]
 fn a_write_of_255_pages_is_not_torn() {
     assert_records_are_whole(255 * 4096, 1, 20);
+}
+
+/// From an unaligned buffer, the kernel makes two requests of it.
+#[test]
+fn a_write_of_one_mib_is_not_torn() {
+    let record = vec![RECORD; (1 << 20) + 1];
+    assert_appends_are_whole(false, 1 << 20, 20, move |log| log.write(&record[1..]).unwrap());
+}
+
+/// The kernel ends a request after a page that it has not read.
+#[test]
+fn lines_of_a_log_that_is_also_open_for_reading_are_not_torn() {
+    assert_appends_are_whole(true, 1000, 3000, |log| log.write(&[RECORD; 1000]).unwrap());
 }
 
 /// A request of the kernel has at most 256 segments.

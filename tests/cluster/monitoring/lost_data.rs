@@ -2,7 +2,7 @@
 
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::disk::Disk;
-use holdfast_tests::files::write_alone;
+use holdfast_tests::files::write_scattered;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, wait_for, with_own_fds};
 use holdfast_tests::scene::Scene;
@@ -45,7 +45,9 @@ fn doctor_names_data_that_another_mount_has_superseded_and_not_that_of_a_removed
         }
     });
     fs::remove_file(there.path("removed")).unwrap();
-    write_alone(there.path("superseded"), b"newer".to_vec());
+    // So few bytes at a time need no room in the store.
+    write_scattered(there.path("superseded"), b"newer");
+    nix::unistd::truncate(&there.path("superseded"), 5).unwrap();
     disk.empty();
 
     let found = wait_for_loss(&meta, r#"lost data of /superseded in volume "small""#);

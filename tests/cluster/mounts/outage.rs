@@ -1,4 +1,4 @@
-//! An outage costs no data: calls wait, and accepted data stays until it is saved or another client supersedes it.
+//! An outage costs no data: calls wait, and accepted data stays until it is saved or another client overwrites it.
 //! The timers that have a setting are shorter than each outage here.
 
 use crate::caches::disk_cache::bytes;
@@ -24,19 +24,19 @@ const OUTAGE: Duration = Duration::from_secs(5);
 const SESSION_LEASE_S: &str = "3";
 const HASTY: [&str; 2] = ["--option", "retry_deadline_ms=500"];
 /// Goes to the cluster with its commit.
-const INLINE: usize = 100;
-const OBJECT: usize = 300_000;
+pub(super) const INLINE: usize = 100;
+pub(super) const OBJECT: usize = 300_000;
 /// One block is uploaded before the close.
-const BLOCKS: usize = 5_000_000;
+pub(super) const BLOCKS: usize = 5_000_000;
 
 /// A program that has written to a file, and keeps it open.
-struct Job {
+pub(super) struct Job {
     go: mpsc::Sender<()>,
     thread: JoinHandle<nix::Result<()>>,
 }
 
 impl Job {
-    fn writes(path: PathBuf, data: Vec<u8>) -> Job {
+    pub(super) fn writes(path: PathBuf, data: Vec<u8>) -> Job {
         Job::start(File::options().write(true).create(true).clone(), path, data)
     }
 
@@ -64,17 +64,17 @@ impl Job {
         self.thread
     }
 
-    fn close(self) -> nix::Result<()> {
+    pub(super) fn close(self) -> nix::Result<()> {
         self.begin_close().join().expect("no panic")
     }
 }
 
-fn one_node() -> Cluster {
+pub(super) fn one_node() -> Cluster {
     let env = vec![("HOLDFAST_METAD_SESSION_LEASE_S".to_owned(), SESSION_LEASE_S.to_owned())];
     Cluster::start_as(Shape { node_count: 1, env, ..Shape::default() })
 }
 
-fn volume_on_s3(cluster: &Cluster) -> (S3Server, FaultyHttp, String) {
+pub(super) fn volume_on_s3(cluster: &Cluster) -> (S3Server, FaultyHttp, String) {
     let server = S3Server::start();
     let proxy = FaultyHttp::start(server.port(), false);
     let meta = cluster.meta("v");
@@ -82,7 +82,7 @@ fn volume_on_s3(cluster: &Cluster) -> (S3Server, FaultyHttp, String) {
     (server, proxy, meta)
 }
 
-fn assert_has(mount: &Mount, name: &str, expected: &[u8]) {
+pub(super) fn assert_has(mount: &Mount, name: &str, expected: &[u8]) {
     let found = fs::read(mount.path(name)).expect("reads");
     assert!(found == expected, "{name} has {} bytes, and not these {}", found.len(), expected.len());
 }
@@ -142,16 +142,20 @@ fn a_close_waits_for_the_only_node() {
 }
 
 /// Freezes the mount, as a suspend does, until its session has ended and `meanwhile` has run.
-fn lose_session(cluster: &Cluster, meta: &str, mount: &Mount, meanwhile: impl FnOnce()) {
+pub(super) fn lose_session(cluster: &Cluster, meta: &str, mount: &Mount, meanwhile: impl FnOnce()) {
     let pid = mount.serving_pid();
     process::signal(pid, libc::SIGSTOP);
+    wait_for_session_end(cluster, meta, mount);
+    meanwhile();
+    process::signal(pid, libc::SIGCONT);
+}
+
+pub(super) fn wait_for_session_end(cluster: &Cluster, meta: &str, mount: &Mount) {
     wait_for("the end of the session", || {
         let status: Value = serde_json::from_str(&cluster.holdfast(&["status", meta]).ok("status").stdout).ok()?;
         let is_frozen = |session: &Value| session["mountpoint"].as_str() == mount.dir.to_str();
         (!status["sessions"].as_array()?.iter().any(is_frozen)).then_some(())
     });
-    meanwhile();
-    process::signal(pid, libc::SIGCONT);
 }
 
 #[test]
@@ -209,8 +213,9 @@ fn data_of_a_lost_session_never_replaces_the_later_work_of_another_mount() {
         later.iter().for_each(|(name, text)| write_alone(other.path(name), text.as_bytes().to_vec()));
     });
 
-    assert!(jobs.map(Job::close).contains(&Err(Errno::EIO)), "the loss is reported");
-    mount.umount();
+    assert_eq!(jobs.map(Job::close), [Ok(()); 4], "to be overwritten is no loss");
+    later.iter().for_each(|(name, text)| assert_has(&mount, name, text.as_bytes()));
+    mount.umount_when_idle();
     later.iter().for_each(|(name, text)| assert_has(&other, name, text.as_bytes()));
 }
 

@@ -2,7 +2,7 @@
 
 use super::{How, kill_before_they_serve, volume};
 use holdfast_tests::cluster::Cluster;
-use holdfast_tests::files::write_alone;
+use holdfast_tests::files::{write_alone, write_scattered};
 use holdfast_tests::locker::Locker;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, wait_for};
@@ -61,13 +61,16 @@ fn a_keeper_gives_unsaved_data_up_before_it_gives_the_mount_up() {
     fails_until_it_is_closed(&mount, program);
 }
 
-/// Evicts the only session, and writes "old" into these files on another mount.
+/// Evicts the only session. Another mount then changes these files in very many places, and leaves "old" in them.
 fn supersede(cluster: &Cluster, meta: &str, names: &[&str]) {
     let status = cluster.holdfast(&["status", meta]).ok("status").stdout;
     let status: serde_json::Value = serde_json::from_str(&status).expect("JSON");
     cluster.holdfast(&["cluster", "evict", meta, &status["sessions"][0]["session"].to_string()]).ok("evict");
     let other = Mount::start(meta);
-    names.iter().for_each(|name| write_alone(other.path(name), b"old".to_vec()));
+    for name in names {
+        write_scattered(other.path(name), b"old");
+        nix::unistd::truncate(&other.path(name), 3).expect("truncates");
+    }
     other.umount().ok("umount");
 }
 

@@ -25,7 +25,7 @@ starts() {
 has_ext4() { insmod /loop.ko && mkdir /local && mount -t ext4 -o loop /ext4.img /local; }
 
 # The writer goes on until its first error, so it has unsaved data when the session ends. The other mount then
-# supersedes that data.
+# writes so many scattered bytes that the cluster cannot order that data among them.
 reports_a_loss() {
   local session server writer status=0
   session=$(holdfast status --json | python3 -c 'import json, sys
@@ -35,7 +35,10 @@ print(*(one["session"] for one in json.load(sys.stdin)["sessions"] if one["mount
   (exec 1<>/b/lost && while printf new; do read -rt 0.1 <>/tmp/idle; done) &
   writer=$!
   soon grep -q new /b/lost && kill -STOP "$server" || return
-  holdfast cluster evict "$HOLDFAST_META" "$session" && printf later >/a/lost || status=$?
+  holdfast cluster evict "$HOLDFAST_META" "$session" && python3 -c 'import os
+file = os.open("/a/lost", os.O_WRONLY)
+for offset in range(0, 6000, 2): os.pwrite(file, b".", offset)
+os.close(file)' || status=$?
   kill -CONT "$server"
   [ $status = 0 ] || return
   wait $writer

@@ -1,6 +1,7 @@
 //! Chooses the slices of one commit, and takes its outcome. They are always the first ones.
 
 use super::{Dirty, DirtySlice};
+use crate::read_plan::{Source, Span};
 use crate::session_id::SessionId;
 use bytes::Bytes;
 use holdfast_proto::limits::{CHUNK_BYTES, REQUEST_BYTES_MAX};
@@ -15,6 +16,13 @@ pub struct Batch {
     pub appended_at: Option<u64>,
 }
 
+impl Batch {
+    /// The number of its last slice.
+    pub fn through(&self) -> u64 {
+        self.seqs.last().copied().unwrap_or(0)
+    }
+}
+
 impl DirtySlice {
     /// Upper bound of its size in a commit: four bytes a checksum, a few small numbers, and inline data.
     fn encoded_len(&self) -> usize {
@@ -27,7 +35,9 @@ impl DirtySlice {
 
     /// Whether one commit can take both. Appended data may have to move, so its commit has nothing else, and no gaps.
     pub(super) fn goes_with(&self, next: &DirtySlice) -> bool {
-        self.appended == next.appended && (!self.appended || self.start() + u64::from(self.len) == next.start())
+        let follows = self.start() + u64::from(self.len) == next.start();
+        let has_same_session = SessionId::of_slice(self.slice_id) == SessionId::of_slice(next.slice_id);
+        has_same_session && self.late == next.late && self.appended == next.appended && (!self.appended || follows)
     }
 }
 
@@ -35,20 +45,23 @@ impl Dirty {
     /// The first slices up to `through` that are ready, with at most `inline_max` inline bytes.
     ///
     /// Slices that share an object always come together, also those after `through`: the metadata counts them when they
-    /// arrive.
+    /// arrive. A batch ends within an appending write(2) only if no commit can take all of it.
     pub fn ready(&self, through: u64, inline_max: u32) -> Batch {
         let mut batch = Batch::default();
         let (mut bytes, mut inline_bytes) = (0, 0);
         let ready: Vec<_> = self.slices.iter().take_while(|slice| slice.is_ready()).collect();
         let groups = ready.chunk_by(|a, b| a.shares_with(b)).take_while(|group| group[0].seq <= through);
         let mut last: Option<&DirtySlice> = None;
+        let mut whole_count = 0;
+        let mut is_cut_short = false;
         for group in groups {
             bytes += group.iter().map(|slice| slice.encoded_len()).sum::<usize>();
             inline_bytes += group.iter().map(|slice| slice.inline_len()).sum::<usize>();
             let is_full = batch.seqs.len() + group.len() > self.batch_max
                 || bytes > REQUEST_BYTES_MAX / 2
                 || inline_bytes > inline_max as usize;
-            if last.is_some_and(|last| is_full || !last.goes_with(group[0])) {
+            is_cut_short = last.is_some_and(|last| is_full || !last.goes_with(group[0]));
+            if is_cut_short {
                 break;
             }
             if last.is_none() {
@@ -57,13 +70,42 @@ impl Dirty {
             last = group.last().copied();
             batch.seqs.extend(group.iter().map(|slice| slice.seq));
             batch.slices.extend(group.iter().map(|slice| slice.to_wire()));
+            if last.is_some_and(|last| !last.is_continued) {
+                whole_count = batch.seqs.len();
+            }
+        }
+        if whole_count > 0 || !is_cut_short {
+            batch.seqs.truncate(whole_count);
+            batch.slices.truncate(whole_count);
         }
         batch
     }
 
-    /// Forgets committed slices.
-    pub fn remove(&mut self, seqs: &[u64]) {
-        while let Some(slice) = self.slices.pop_front_if(|slice| seqs.last() >= Some(&slice.seq)) {
+    /// The bytes of the slices up to `through`, oldest first.
+    pub fn spans_through(&self, through: u64) -> Vec<Span> {
+        let mut spans = Vec::new();
+        for slice in self.slices.iter().take_while(|slice| slice.seq <= through) {
+            slice.pieces(&(0..u64::MAX), self.block_bytes, &mut spans);
+        }
+        for span in &mut spans {
+            // A copy, because the span outlives the memory for written data.
+            if let Source::Memory(bytes) = &mut span.source {
+                *bytes = Bytes::copy_from_slice(bytes);
+            }
+        }
+        spans
+    }
+
+    /// No further part of the last append comes, so a commit may end with it.
+    pub fn end_append(&mut self) {
+        if let Some(last) = self.slices.iter_mut().rfind(|slice| slice.appended) {
+            last.is_continued = false;
+        }
+    }
+
+    /// Forgets the slices up to `through`, which are committed.
+    pub fn remove(&mut self, through: u64) {
+        while let Some(slice) = self.slices.pop_front_if(|slice| slice.seq <= through) {
             self.unnoted.add(slice.seq, 0..slice.blocks.len());
         }
     }
@@ -101,7 +143,7 @@ mod tests {
     use crate::layout::ChunkPart;
 
     const SESSION: SessionId = SessionId::new(9);
-    const AUTHOR: Author = Author { session: SESSION, appends: false };
+    const AUTHOR: Author = Author { session: SESSION, appends: false, continues: false };
 
     /// Writes to places apart from each other, each flushed alone and inline.
     fn flushed(count: u32, len: u32) -> Dirty {

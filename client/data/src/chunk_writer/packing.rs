@@ -44,7 +44,7 @@ impl DirtyBlock {
 impl DirtySlice {
     /// Without its blocks.
     pub(super) fn pack_head(&self) -> kinds::DirtySlice {
-        let DirtySlice { slice_id, chunk, chunk_offset, len, appended, sealed, .. } = *self;
+        let DirtySlice { slice_id, chunk, chunk_offset, len, appended, sealed, late, .. } = *self;
         // As after a failed upload, slices share only an object that is stored.
         let shared = self.shared.filter(|_| self.is_ready()).map(|Shared { slice_id, offset, slice_len }| pb::Piece {
             slice_id,
@@ -52,7 +52,7 @@ impl DirtySlice {
             slice_len,
             ..Default::default()
         });
-        kinds::DirtySlice { slice_id, chunk, chunk_offset, len, appended, sealed, shared, ..Default::default() }
+        kinds::DirtySlice { slice_id, chunk, chunk_offset, len, appended, sealed, shared, late, ..Default::default() }
     }
 }
 
@@ -76,7 +76,8 @@ impl Dirty {
 
     /// Call it in the order of the numbers. Each block that is not stored must have its bytes.
     pub fn unpack(&mut self, seq: u64, slice: kinds::DirtySlice, pool: &BufferPool) {
-        let kinds::DirtySlice { slice_id, chunk, chunk_offset, len, appended, sealed, shared, blocks, .. } = slice;
+        let kinds::DirtySlice { slice_id, chunk, chunk_offset, len, appended, sealed, shared, blocks, late, .. } =
+            slice;
         let shared = shared.map(|place| Shared {
             slice_id: place.slice_id,
             offset: place.slice_offset,
@@ -84,7 +85,19 @@ impl Dirty {
         });
         self.unnoted.add(seq, 0..blocks.len());
         let blocks = blocks.into_iter().map(|block| DirtyBlock::unpack(block, self.arena.as_ref(), pool)).collect();
-        self.slices.push_back(DirtySlice { seq, slice_id, chunk, chunk_offset, len, appended, sealed, shared, blocks });
+        self.slices.push_back(DirtySlice {
+            seq,
+            slice_id,
+            chunk,
+            chunk_offset,
+            len,
+            appended,
+            is_continued: false,
+            late,
+            sealed,
+            shared,
+            blocks,
+        });
         self.seq_next = seq + 1;
     }
 }

@@ -1,4 +1,5 @@
-//! Gives slices of a lost session the ids of the live one, one object at a time.
+//! Gives slices of a lost session the ids of the live one, one object at a time. That is needed only if the live
+//! session cannot take them over.
 
 use super::{Dirty, DirtyBlock, DirtySlice};
 use crate::session_id::SessionId;
@@ -14,6 +15,15 @@ pub struct Foreign {
     pub is_uploading: bool,
 }
 
+/// The slices of lost sessions that need new ids.
+#[derive(Clone, Copy, Debug)]
+pub enum Renewal {
+    /// The cluster has refused those up to this number.
+    Through(u64),
+    /// Those with a failed upload. A proxy refuses the blocks of a session that cannot be taken over.
+    Failed,
+}
+
 impl DirtySlice {
     fn to_foreign(&self) -> Foreign {
         Foreign {
@@ -25,14 +35,20 @@ impl DirtySlice {
 }
 
 impl Dirty {
-    pub fn first_foreign(&self, session: SessionId) -> Option<Foreign> {
-        self.slices.iter().find(|slice| SessionId::of_slice(slice.slice_id) != session).map(DirtySlice::to_foreign)
+    pub fn first_foreign(&self, session: SessionId, renewal: Renewal) -> Option<Foreign> {
+        let is_due = |slice: &&DirtySlice| match renewal {
+            Renewal::Through(through) => slice.seq <= through,
+            Renewal::Failed => slice.blocks.iter().any(|block| matches!(block, DirtyBlock::Failed { .. })),
+        };
+        let mut foreign = self.slices.iter().filter(|slice| SessionId::of_slice(slice.slice_id) != session);
+        foreign.find(is_due).map(DirtySlice::to_foreign)
     }
 
     /// `copy`: the id under which the stored blocks were copied. `new_id` returns further ids of that session.
     /// False: the slices have changed meanwhile.
     pub fn rename(&mut self, foreign: &Foreign, copy: u64, mut new_id: impl FnMut() -> u64) -> bool {
-        if self.first_foreign(SessionId::of_slice(copy)).as_ref() != Some(foreign) {
+        let first = self.slices.iter().find(|slice| slice.place().slice_id == foreign.slice_id);
+        if first.map(DirtySlice::to_foreign).as_ref() != Some(foreign) {
             return false;
         }
         for slice in self.slices.iter_mut().filter(|slice| slice.place().slice_id == foreign.slice_id) {

@@ -7,13 +7,13 @@
 mod merge;
 mod renewal;
 
-use crate::chunk_writer::{Batch, UploadJob, Uploads};
+use crate::chunk_writer::{Batch, Renewal, UploadJob, Uploads};
 use crate::compactor::Compactor;
 use crate::config::DataConfig;
 use crate::fetcher::Fetcher;
+use crate::file_state::{Continuation, Discard, FileState};
 use crate::files::Files;
-use crate::inode::{Inode, State};
-use crate::layout::range_of;
+use crate::inode::Inode;
 use crate::session_id::SessionId;
 use crate::shortage::is_lack_of_room;
 use crate::slice_ids::SliceIds;
@@ -24,9 +24,8 @@ use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::cancellation::Cancellation;
 use holdfast_meta::{MetaApi, MutationContext, own_creds};
-use holdfast_notes::kinds::{COMMIT, Late};
+use holdfast_notes::kinds::COMMIT;
 use holdfast_proto::crash_points::{Point, crash_point};
-use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, pb};
 use merge::{Merge, Merger};
 use parking_lot::Mutex;
@@ -41,12 +40,12 @@ const BACKGROUND_SLICES_MIN: usize = 64;
 /// After the metadata had no room for inline data, flushes write objects for this long.
 const INLINE_PAUSE: Duration = Duration::from_secs(1);
 
-/// A commit is under way, and may choose the time of the data.
-struct TimeChoice<'a>(&'a Inode);
+/// Ends the commit in the state of its file, unless an answer has done that.
+struct CommitGuard<'a>(&'a Inode);
 
-impl Drop for TimeChoice<'_> {
+impl Drop for CommitGuard<'_> {
     fn drop(&mut self) {
-        self.0.change(State::commit_ended);
+        self.0.change(FileState::commit_failed);
     }
 }
 
@@ -130,8 +129,30 @@ impl<M: MetaApi> Committer<M> {
 
     /// Seals the slices up to `through`, and begins their uploads. Up to `inline_max` bytes need none.
     pub(crate) fn seal(self: &Arc<Self>, inode: &Arc<Inode>, through: u64, inline_max: u32) {
-        let jobs = inode.change(|state| state.dirty.seal(through, inline_max, |session| self.slice_ids.next(session)));
+        let jobs = inode.change(|state| state.seal(through, inline_max, |session| self.slice_ids.next(session)));
         self.start_uploads(inode, jobs);
+    }
+
+    /// The same for all slices, as soon as no append is half written. Returns the number of the last one.
+    pub(crate) async fn seal_all(self: &Arc<Self>, inode: &Arc<Inode>) -> u64 {
+        loop {
+            let mut progress = std::pin::pin!(inode.progress.notified());
+            progress.as_mut().enable();
+            let sealed = inode.change(|state| {
+                let through = state.begin_seal(tokio::time::Instant::now().into_std())?;
+                Ok((through, state.seal(through, self.inline_max(), |session| self.slice_ids.next(session))))
+            });
+            match sealed {
+                Ok((through, jobs)) => {
+                    self.start_uploads(inode, jobs);
+                    return through;
+                }
+                Err(Continuation::NextPart) => progress.await,
+                Err(Continuation::NextRequest(deadline)) => {
+                    let _ = Box::pin(tokio::time::timeout_at(deadline.into(), progress)).await;
+                }
+            }
+        }
     }
 
     pub(crate) fn start_uploads(self: &Arc<Self>, inode: &Arc<Inode>, jobs: Vec<UploadJob>) {
@@ -153,20 +174,12 @@ impl<M: MetaApi> Committer<M> {
 
     /// Commits a large file while it is written, so that its close is fast.
     fn commit_in_background(self: &Arc<Self>, inode: &Arc<Inode>) {
-        let through = {
-            let mut state = inode.state.lock();
-            let (count, chunk_filled) = state.dirty.ready_count();
-            if state.flushes > 0 || state.committing || !(chunk_filled || count >= BACKGROUND_SLICES_MIN) {
-                return;
-            }
-            state.committing = true;
-            state.dirty.last_seq()
-        };
+        let Some(through) = inode.state.lock().begin_background_commit(BACKGROUND_SLICES_MIN) else { return };
         let (this, inode) = (self.clone(), inode.clone());
         task::spawn(async move {
             // commit_through logs a failure, and the application gets it from the next flush.
             let _ = this.commit_through(&inode, through).await;
-            inode.state.lock().committing = false;
+            inode.state.lock().background_commit_ended();
         });
     }
 
@@ -197,20 +210,18 @@ impl<M: MetaApi> Committer<M> {
         let mut last = None;
         let mut merge = Merge::default();
         loop {
-            let session = SessionId::of(&*self.meta);
-            if inode.state.lock().dirty.has_foreign(through, session) {
-                Box::pin(self.renewer.renew_slices(inode)).await?;
-                merge = Merge::default();
-                continue;
+            let mut session = SessionId::of(&*self.meta);
+            if inode.state.lock().dirty().has_foreign(through, session) {
+                session = Box::pin(self.renewer.take_over(inode)).await?;
             }
-            let (batch, kill_priv) = {
+            let batch = {
                 let state = inode.state.lock();
-                let batch = state.dirty.ready(through, self.config.inline_max);
+                let batch = state.dirty().ready(through, self.config.inline_max);
                 // The cluster may have refused inline data to the commit that had the turn before this one.
-                if batch.seqs.is_empty() && state.dirty.uploads(through) != Uploads::Stored {
+                if batch.seqs.is_empty() && state.dirty().uploads(through) != Uploads::Stored {
                     return Err(FsErrno::NoBufs.into());
                 }
-                (batch, state.kill_priv)
+                batch
             };
             if batch.seqs.is_empty() {
                 return Ok(last);
@@ -218,17 +229,17 @@ impl<M: MetaApi> Committer<M> {
             if let Some(refusal) = self.uploader.stage_refusal().filter(|_| self.uploader.names_stuck_block(&batch)) {
                 return Err(refusal);
             }
-            self.merger.prepare(inode, &batch, &mut merge).await?;
-            // The next process of the mount finds the answer by the inode. It stays until the notes say what follows.
-            let request = self.files.notes().request(COMMIT + inode.ino.get(), false);
-            let cx = MutationContext { request: Some(&request), session: Some(session.get()), cancellation: None };
-            match self.commit(cx, inode, &batch, &merge, kill_priv).await {
+            self.merger.prepare(inode, &batch, session, &mut merge).await?;
+            match self.commit(inode, &batch, session, &merge).await {
                 Ok(Some(attr)) => {
                     last = Some(attr);
                     merge = Merge::default();
                 }
                 Ok(None) => {}
-                Err(ClientError::SessionLost) => session.await_next(&*self.meta, inode.ino).await?,
+                Err(ClientError::SessionLost) => {
+                    session.await_next(&*self.meta, inode.ino).await?;
+                    merge = Merge::default();
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -237,166 +248,123 @@ impl<M: MetaApi> Committer<M> {
     /// None: the commit has not happened, and must be sent again.
     async fn commit(
         self: &Arc<Self>,
-        cx: MutationContext<'_>,
         inode: &Arc<Inode>,
         batch: &Batch,
+        session: SessionId,
         merge: &Merge,
-        kill_priv: bool,
     ) -> Committed {
         let cancellation = Cancellation::default();
-        let cx = MutationContext { cancellation: Some(&cancellation), ..cx };
-        let op = self.commit_op(inode, batch, merge, kill_priv, &cancellation)?;
-        let size_before = inode.state.lock().size;
-        let _choice = TimeChoice(inode);
+        // The next process of the mount finds the answer by the inode. It stays until the notes say what follows.
+        let request = self.files.notes().request(COMMIT + inode.ino.get(), false);
+        let session_id = Some(session.get());
+        let cx = MutationContext { request: Some(&request), session: session_id, cancellation: Some(&cancellation) };
+        let time_at = |moment| self.meta.time_at(moment);
+        let mut op = inode.change(|state| {
+            state.commit_begins(batch, merge.condition(), cancellation.clone(), self.files.moment(), time_at)
+        })?;
+        let running = CommitGuard(inode);
+        op.ino = inode.ino.get();
+        self.config.crypt_inline(&mut op.slices);
+        let size_before = inode.state.lock().committed_size();
+        let is_conditional = op.is_late || op.late.is_some() || !op.merged.is_empty();
         crash_point(Point::CommitBegin);
-        let is_conditional = op.is_late;
+        let error = match self.send(cx, op).await {
+            Ok(reply) => {
+                crash_point(Point::CommitDone);
+                let Some(attr) = reply.attr else {
+                    return Err(self
+                        .commit_failed(inode, ClientError::Protocol("a commit gave no attributes".into()))
+                        .await);
+                };
+                inode.change(|state| state.commit_succeeded(batch, &attr, reply.found_version, Instant::now()));
+                self.compactor.compact_after_commit(inode.ino, &batch.slices, size_before);
+                return Ok(Some(attr));
+            }
+            Err(error) => error,
+        };
+        drop(running);
+        let has_foreign = inode.state.lock().dirty().has_foreign(batch.through(), session);
+        match error {
+            // The next commit has the same slices, as late ones.
+            _ if cancellation.is_cancelled() => Ok(None),
+            ClientError::Refused(FsErrno::Stale) if is_conditional => {
+                Box::pin(self.condition_failed(inode, batch, merge)).await.map(|()| None)
+            }
+            ClientError::Refused(FsErrno::NoBufs) => {
+                *self.inline_refused.lock() = Some(Instant::now());
+                let jobs = inode.change(|state| state.inline_refused(|session| self.slice_ids.next(session)));
+                self.start_uploads(inode, jobs);
+                Err(error)
+            }
+            ClientError::Refused(errno) if has_foreign && errno != FsErrno::Stale && !is_lack_of_room(&error) => {
+                Box::pin(self.renewer.copy_slices(inode, session, Renewal::Through(batch.through())))
+                    .await
+                    .map(|()| None)
+            }
+            _ => Err(self.commit_failed(inode, error).await),
+        }
+    }
+
+    async fn send(&self, cx: MutationContext<'_>, op: pb::CommitWriteOp) -> Result<pb::EntryReply, ClientError> {
         let again = pb::CommitWriteOp { is_accepted: true, ..op.clone() };
-        let mut answer = self.meta.commit(cx, op).await;
+        let answer = self.meta.commit(cx, op).await;
         // The refusal tells this mount to accept no more.
         if answer.as_ref().is_err_and(is_lack_of_room) {
             self.was_short.store(true, Relaxed);
             if self.trusts_writers.load(Relaxed) {
-                answer = Box::pin(self.meta.commit(cx, again)).await;
+                return Box::pin(self.meta.commit(cx, again)).await;
             }
         }
-        match answer {
-            Ok(reply) => {
-                crash_point(Point::CommitDone);
-                self.committed(inode, batch, &reply, !merge.patches.is_empty());
-                self.compactor.compact_after_commit(inode.ino, &batch.slices, size_before);
-                reply.attr.map(Some).ok_or_else(|| ClientError::Protocol("a commit gave no attributes".into()))
-            }
-            // The next commit has the same slices, on a condition.
-            Err(_) if cancellation.is_cancelled() => Ok(None),
-            Err(ClientError::Refused(FsErrno::Stale)) if is_conditional => {
-                inode.change(State::commit_ended);
-                let is_late = inode.state.lock().late.is_some();
-                let asked = match merge.version.filter(|_| !is_late) {
-                    Some(version) => Box::pin(self.merger.is_overtaken(inode, version)).await.map(drop),
-                    None => Box::pin(self.pass_earlier_changes(inode)).await,
-                };
-                match asked {
-                    Err(error @ ClientError::Refused(_)) => Err(self.commit_failed(inode, error).await),
-                    Err(error @ ClientError::Superseded) => Err(self.drop_refused(inode, error).await),
-                    asked => asked.map(|()| None),
-                }
-            }
-            Err(error @ ClientError::Refused(FsErrno::NoBufs)) => {
-                *self.inline_refused.lock() = Some(Instant::now());
-                let jobs = inode.change(|state| state.dirty.refuse_inline(|session| self.slice_ids.next(session)));
-                self.start_uploads(inode, jobs);
-                Err(error)
-            }
-            Err(error) => Err(self.commit_failed(inode, error).await),
-        }
+        answer
     }
 
-    /// # Errors
-    /// The data was given up since the batch was formed.
-    fn commit_op(
-        &self,
-        inode: &Inode,
-        batch: &Batch,
-        merge: &Merge,
-        kill_priv: bool,
-        cancellation: &Cancellation,
-    ) -> Result<pb::CommitWriteOp, ClientError> {
-        let mut slices = [&batch.slices[..], &merge.patches].concat();
-        self.config.crypt_inline(&mut slices);
-        let mut op = pb::CommitWriteOp { ino: inode.ino.get(), slices, kill_priv, ..Default::default() };
+    /// Call it after the cluster has refused a conditional commit with ESTALE. Ok: the batch may be sent again.
+    async fn condition_failed(&self, inode: &Inode, batch: &Batch, merge: &Merge) -> Result<(), ClientError> {
+        let attr = match self.meta.query(&own_creds(), pb::GetattrQuery { ino: inode.ino.get() }).await {
+            Ok(answer) => answer.reply.attr.unwrap_or_default(),
+            Err(error @ ClientError::Refused(_)) => return Err(self.commit_failed(inode, error).await),
+            Err(error) => return Err(error),
+        };
+        inode.observe(&attr);
         let level = self.meta.level();
-        inode.change(|state| {
-            if state.loss.is_some() {
-                return Err(FsErrno::Io.into());
+        let may_repeat = inode.change(|state| {
+            if !state.has_history(batch, level) {
+                return state.pass_earlier_changes(batch, &attr);
             }
-            state.in_commit.clone_from(&batch.seqs);
-            if state.bases.is_mapped {
-                state.bases.committing = batch.slices.iter().map(|slice| slice.slice_id).collect();
-            }
-            state.commit_in_flight = Some(cancellation.clone());
-            let is_last = batch.seqs.len() == state.dirty.count();
-            let time = state.write_time.commit_begins(is_last, |moment| self.meta.time_at(moment));
-            // At level 7, other appends would supersede appended data.
-            let late = state.late.filter(|_| batch.appended_at.is_none() || Feature::LateAppends.is_at(level));
-            op.found_version =
-                late.map(|late| late.version).into_iter().chain(merge.version).min().unwrap_or(state.version);
-            op.is_late = late.is_some() || merge.version.is_some();
-            op.appended_at = batch.appended_at;
-            op.written = time.map(|time| time.written);
-            op.is_seen = time.map(|time| time.is_seen).filter(|_| Feature::CommitCtimes.is_at(level));
-            Ok(op)
-        })
-    }
-
-    /// Call it after the cluster has refused a late commit. The mount may have missed changes from before the data
-    /// became late, and those do not count.
-    ///
-    /// # Errors
-    /// `Superseded`. ESTALE: the file is gone.
-    async fn pass_earlier_changes(&self, inode: &Inode) -> Result<(), ClientError> {
-        let answer = self.meta.query(&own_creds(), pb::GetattrQuery { ino: inode.ino.get() }).await?;
-        let attr = answer.reply.attr.unwrap_or_default();
-        let ctime = attr.ctime.unwrap_or_default();
-        inode.change(|state| {
-            state.observe(&attr);
-            let late =
-                state.late.as_mut().filter(|late| late.version != attr.data_version).ok_or(ClientError::Superseded)?;
-            late.since
-                .filter(|since| (ctime.sec, ctime.nsec) < (since.sec, since.nsec))
-                .ok_or(ClientError::Superseded)?;
-            late.version = attr.data_version;
-            Ok(())
-        })
-    }
-
-    /// `is_patched`: the commit had further slices.
-    fn committed(&self, inode: &Inode, batch: &Batch, reply: &pb::EntryReply, is_patched: bool) {
-        // Under one lock, so that a read sees the slices as dirty or as committed, and never misses them.
-        inode.change(|state| {
-            if let Some(attr) = &reply.attr {
-                let end = batch.slices.last().map(|slice| range_of(slice).end);
-                let moved = batch.appended_at.is_some() && end != Some(attr.size);
-                state.commit(attr, reply.found_version, moved || is_patched, &batch.slices);
-            }
-            state.dirty.remove(&batch.seqs);
-            state.rebase_pages(&batch.slices);
-            state.commit_ended();
-            state.slices_removed();
-            if let Some(attr) = reply.attr.filter(|_| !state.dirty.is_empty()) {
-                state.base = Late { version: attr.data_version, since: self.files.now() };
-                state.late = state.late.map(|late| Late { version: attr.data_version, ..late });
-            }
-            state.kill_priv &= !state.dirty.is_empty();
-            state.dirty_since = if state.dirty.is_empty() { None } else { Some(Instant::now()) };
+            let is_overtaken = merge.condition().found.is_some_and(|found| found.version < state.version());
+            is_overtaken || state.dirty().late_of(batch).is_none()
         });
+        if may_repeat { Ok(()) } else { Err(self.drop_refused(inode, &Discard::OrderUnknown).await) }
     }
 
     /// The data stays for another attempt, unless its file is gone, or nobody knows whether it was committed.
     async fn commit_failed(&self, inode: &Inode, error: ClientError) -> ClientError {
         match &error {
-            ClientError::Refused(FsErrno::Stale | FsErrno::NoEnt) => return self.drop_refused(inode, error).await,
+            ClientError::Refused(FsErrno::Stale | FsErrno::NoEnt) => {
+                self.drop_refused(inode, &Discard::FileRemoved).await;
+            }
             // The caller repeats the commit under the next session.
             ClientError::SessionLost => {}
             ClientError::Refused(_) => {
                 tracing::warn!(ino = inode.ino.get(), %error, "commit refused; the data is kept and tried again");
             }
-            _ => drop(inode.give_up(&error, |state| state.is_dirty())),
+            _ => drop(inode.discard(&Discard::OutcomeUnknown(error.clone()))),
         }
         error
     }
 
-    /// Gives up data that the cluster will never take, and deletes its objects.
-    async fn drop_refused(&self, inode: &Inode, error: ClientError) -> ClientError {
-        let unnamed = inode.give_up(&error, |state| state.is_dirty());
+    /// Gives up data that the cluster will never take, deletes its objects, and returns the error for its writers.
+    async fn drop_refused(&self, inode: &Inode, reason: &Discard) -> ClientError {
+        let unnamed = inode.discard(reason);
         self.uploader.delete_unnamed(&unnamed).await;
-        error
+        reason.error()
     }
 
-    /// As `Inode::give_up`. Also deletes the objects, unless a running commit may name them or the store is away.
-    pub(crate) async fn discard(&self, inode: &Inode, error: &ClientError, is_due: impl FnOnce(&mut State) -> bool) {
+    /// As `Inode::discard_if`. Also deletes the objects, unless a running commit may name them or the store is away.
+    pub(crate) async fn discard(&self, inode: &Inode, reason: &Discard, is_due: impl FnOnce(&FileState) -> bool) {
         let turn = inode.commits.try_lock();
-        let unnamed = inode.give_up(error, is_due);
-        if turn.is_ok() && matches!(error, ClientError::Refused(_)) {
+        let unnamed = inode.discard_if(reason, is_due);
+        if turn.is_ok() && matches!(reason.error(), ClientError::Refused(_)) {
             self.uploader.delete_unnamed(&unnamed).await;
         }
     }
@@ -406,8 +374,8 @@ impl<M: MetaApi> Committer<M> {
         self.files.get(ino).is_some_and(|inode| self.is_one_commit(&inode.state.lock()))
     }
 
-    pub(crate) fn is_one_commit(&self, state: &State) -> bool {
-        !state.dirty.is_empty() && state.dirty.is_one_commit(self.inline_max())
+    pub(crate) fn is_one_commit(&self, state: &FileState) -> bool {
+        !state.dirty().is_empty() && state.dirty().is_one_commit(self.inline_max())
     }
 
     /// Most bytes that a flush may commit inline now.

@@ -1,9 +1,11 @@
-//! Unsaved data outlives its session. The cluster takes only slices of the live session, so the data gets new slices,
-//! and its stored blocks are copied.
+//! Unsaved data outlives its session. The next session takes its slices over as they are. If the cluster refuses that,
+//! as after an eviction, the data gets slices of the live session, and its stored blocks are copied.
 //!
 //! Invariant: such data is late, and is committed only after its writers' locks were reclaimed.
 
+use crate::chunk_writer::Renewal;
 use crate::fetcher::Fetcher;
+use crate::file_state::Discard;
 use crate::inode::Inode;
 use crate::session_id::SessionId;
 use crate::slice_ids::SliceIds;
@@ -14,6 +16,7 @@ use holdfast_blocks::read::Block;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
+use holdfast_proto::features::Feature;
 use parking_lot::Mutex;
 use std::sync::Arc;
 
@@ -40,28 +43,40 @@ impl<M: MetaApi> Renewer<M> {
         *self.reclaim_locks.lock() = Some(reclaim);
     }
 
-    /// Moves a file's slices to the live session. No commit may be running.
+    /// Prepares the slices of lost sessions for a commit, and returns the live session. No commit may be running.
     ///
     /// # Errors
     /// The store or the cluster has failed, and the data stays. Or it is lost.
-    pub async fn renew_slices(&self, inode: &Inode) -> Result<(), ClientError> {
+    pub async fn take_over(&self, inode: &Inode) -> Result<SessionId, ClientError> {
         let reclaim = self.reclaim_locks.lock().clone();
         let session = match reclaim {
             Some(reclaim) => reclaim().await?,
             None => SessionId::of(&*self.meta),
         };
-        inode.change(|state| state.make_late(None));
+        inode.change(|state| state.session_began(session));
+        let may_take_over = Feature::SliceTakeover.is_at(self.meta.level());
+        let renewal = if may_take_over { Renewal::Failed } else { Renewal::Through(u64::MAX) };
+        self.copy_slices(inode, session, renewal).await.map(|()| session)
+    }
+
+    /// Gives slices of lost sessions ids of the live `session`. No commit may be running.
+    ///
+    /// # Errors
+    /// As `take_over`.
+    pub async fn copy_slices(&self, inode: &Inode, session: SessionId, renewal: Renewal) -> Result<(), ClientError> {
         loop {
             let mut upload_ended = std::pin::pin!(inode.progress.notified());
             upload_ended.as_mut().enable();
-            let Some(foreign) = inode.state.lock().dirty.first_foreign(session) else { return inode.check() };
+            let Some(foreign) = inode.state.lock().dirty().first_foreign(session, renewal) else {
+                return inode.check();
+            };
             if foreign.is_uploading {
                 upload_ended.await;
                 continue;
             }
             let copy = self.slice_ids.next(session);
             self.copy_blocks(inode, &foreign.stored, copy).await?;
-            if inode.change(|state| state.dirty.rename(&foreign, copy, || self.slice_ids.next(session))) {
+            if inode.change(|state| state.slices_copied(&foreign, copy, || self.slice_ids.next(session))) {
                 self.abandon_originals(&foreign.stored);
             }
         }
@@ -71,7 +86,7 @@ impl<M: MetaApi> Renewer<M> {
         let copies: Vec<_> = blocks.iter().map(|block| self.copy_block(*block, slice_id)).collect();
         let copied = futures::stream::iter(copies).buffer_unordered(COPIES_AT_ONCE).try_collect().await;
         if let Err(error @ (ClientError::Damaged(_) | ClientError::NotUploaded(_))) = &copied {
-            inode.give_up(error, |state| state.is_dirty());
+            inode.discard(&Discard::UploadsUnreadable(error.clone()));
         }
         copied
     }

@@ -229,7 +229,7 @@ impl<M: MetaApi> Compactor<M> {
         for (ino, bytes) in moved {
             self.fetcher.forget_slices(ino);
             if let Some(inode) = self.files.get(ino) {
-                inode.state.lock().compacted_bytes += bytes;
+                inode.state.lock().compacted(bytes);
             }
         }
         Ok(())

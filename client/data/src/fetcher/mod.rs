@@ -10,8 +10,9 @@ pub(crate) use imported::Attempt;
 pub use seek::Seek;
 
 use crate::config::DataConfig;
+use crate::file_state::FileState;
 use crate::files::Files;
-use crate::inode::{Inode, State};
+use crate::inode::Inode;
 use crate::open_file::OpenFile;
 use crate::prefetcher::Prefetcher;
 use crate::read_plan::{SliceMap, Source, Span, overlay};
@@ -21,12 +22,13 @@ use holdfast_blocks::BlockStore;
 use holdfast_blocks::read::{Block, Blocks, Manner, Parts};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::task;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::pb;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Instant;
 
 /// The server may add the slices of this many further bytes, if they are few. So random reads rarely ask.
 const AHEAD_BYTES: u64 = 64 * CHUNK_BYTES as u64;
@@ -43,9 +45,6 @@ const UNCOPIED_SPANS_MAX: usize = 1024;
 const LISTS_BYTES_MAX: usize = 32 << 20;
 const SMALL_LISTS_BYTES: usize = 256 << 10;
 
-/// Lists of slices that are fetched for the pages of a file at a time.
-const LISTS_MAX: usize = 8;
-
 /// The bytes that a plan is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum View {
@@ -58,6 +57,33 @@ pub(crate) enum View {
     Pages,
     /// As `Dirty`, for the kernel's pages.
     DirtyPages,
+    /// As `Committed`, for pages that the kernel has already.
+    OldPages,
+}
+
+impl View {
+    fn is_for_pages(self) -> bool {
+        matches!(self, View::Pages | View::DirtyPages | View::OldPages)
+    }
+}
+
+/// Records a plan of a range as the bases of its pages, if it is for the kernel. `size`: that of the file in this view.
+fn record_bases(state: &mut FileState, plan: &mut Vec<Span>, range: &Range<u64>, size: u64, view: View) {
+    if !view.is_for_pages() || state.bases().is_none() {
+        return;
+    }
+    let len = plan.len();
+    let end = plan.last().map_or(range.start, |span| span.range.end);
+    // The kernel fills the rest behind the end of the file with zeros.
+    if end >= size && end < range.end {
+        plan.push(Span { range: end..range.end, source: Source::Hole });
+    }
+    if view == View::OldPages {
+        state.pages_listed(plan);
+    } else {
+        state.pages_filled(plan);
+    }
+    plan.truncate(len);
 }
 
 static ZEROS: [u8; 1 << 20] = [0; 1 << 20];
@@ -126,23 +152,26 @@ impl<M: MetaApi> Fetcher<M> {
         while attempts < LIST_ATTEMPTS_MAX {
             // Each answer may tell of a truncation. Appends in their old place would then follow a hole.
             let has_place = find_place().await;
-            let (from, to) = {
-                let mut state = inode.state.lock();
-                if has_place && state.is_displaced() && state.dirty.appended_at().is_some_and(|(at, _)| at > state.size)
-                {
+            let plan = |state: &mut FileState| {
+                let follows_hole = state.dirty().appended_at().is_some_and(|(at, _)| at > state.committed_size());
+                if has_place && follows_hole && state.is_displaced() {
+                    return None;
+                }
+                let planned = self.plan_now(inode.ino, state, range.clone(), view);
+                let (mut spans, size) = match planned {
+                    Ok(planned) => planned,
+                    Err(unknown) => return Some(Err(unknown..range.end.min(state.committed_size()))),
+                };
+                record_bases(state, &mut spans, &range, size, view);
+                Some(Ok((spans, size)))
+            };
+            let planned = if view.is_for_pages() { inode.change(plan) } else { plan(&mut inode.state.lock()) };
+            let Range { start: from, end: to } = match planned {
+                Some(Ok(planned)) => return Ok(planned),
+                Some(Err(unknown)) => unknown,
+                None => {
                     attempts += 1;
                     continue;
-                }
-                match self.plan_now(inode.ino, &state, range.clone(), view) {
-                    Ok((plan, size)) => {
-                        if matches!(view, View::Pages | View::DirtyPages) {
-                            // The kernel fills the rest behind the end with zeros.
-                            let end = plan.last().map(|span| span.range.end).filter(|end| *end < size);
-                            state.bases.filled(range.start..end.unwrap_or(range.end));
-                        }
-                        return Ok((plan, size));
-                    }
-                    Err(unknown) => (unknown, range.end.min(state.size)),
                 }
             };
             // A long range takes several answers. An answer without progress makes this a new attempt.
@@ -156,7 +185,7 @@ impl<M: MetaApi> Fetcher<M> {
             if reply.end <= from {
                 return Err(ClientError::Protocol(format!("no slices of inode {} from {from} on", inode.ino)));
             }
-            let absorbed = inode.state.lock().absorb(reply, from, self.config.block_bytes);
+            let absorbed = inode.state.lock().listed(reply, from, Instant::now());
             absorbed.map_err(ClientError::Protocol)?;
             self.bound_lists(inode, &(range.start..to.min(from + 1)));
         }
@@ -166,7 +195,7 @@ impl<M: MetaApi> Fetcher<M> {
 
     /// Forgets lists of slices if they take too much memory, except those of this file in `wanted`.
     fn bound_lists(&self, inode: &Inode, wanted: &Range<u64>) {
-        let list_bytes = |inode: &Inode| inode.state.lock().lists.bytes();
+        let list_bytes = |inode: &Inode| inode.state.lock().lists().bytes();
         if list_bytes(inode) <= SMALL_LISTS_BYTES {
             return;
         }
@@ -175,7 +204,7 @@ impl<M: MetaApi> Fetcher<M> {
         if large.iter().map(|other| list_bytes(other)).sum::<usize>() > LISTS_BYTES_MAX {
             for other in large {
                 let kept = if other.ino == inode.ino { wanted.clone() } else { 0..0 };
-                other.state.lock().lists.forget_outside(&kept);
+                other.state.lock().forget_lists_outside(&kept);
             }
         }
     }
@@ -187,12 +216,12 @@ impl<M: MetaApi> Fetcher<M> {
     pub(crate) fn plan_now(
         &self,
         ino: Ino,
-        state: &State,
+        state: &FileState,
         range: Range<u64>,
         view: View,
     ) -> Result<(Vec<Span>, u64), u64> {
         let size = match view {
-            View::Committed => state.size,
+            View::Committed | View::OldPages => state.committed_size(),
             View::Dirty | View::DirtyPages => state.size_now(),
             View::Settled | View::Pages => state.settled_size(),
         };
@@ -201,10 +230,10 @@ impl<M: MetaApi> Fetcher<M> {
             return Ok((Vec::new(), size));
         }
         // There are no committed slices beyond the committed size.
-        let known_to = end.min(state.size).max(range.start);
+        let known_to = end.min(state.committed_size()).max(range.start);
         let (mut base, mut at) = (Vec::new(), range.start);
         while at < known_to && base.len() < PLAN_SPANS_MAX {
-            let map = state.lists.at(at).ok_or(at)?;
+            let map = state.lists().at(at).ok_or(at)?;
             let to = known_to.min(map.range().end);
             self.blocks.store.imports.note_in(Some(ino.get()), map.slices_in(at..to), self.config.block_bytes);
             map.pieces(at..to, self.config.block_bytes, &mut base);
@@ -216,7 +245,8 @@ impl<M: MetaApi> Fetcher<M> {
             base.push(Span { range: known_to..end, source: Source::Hole });
         }
         let range = range.start..end;
-        let dirty = if view == View::Committed { Vec::new() } else { state.dirty.pieces(&range) };
+        let dirty =
+            if matches!(view, View::Committed | View::OldPages) { Vec::new() } else { state.dirty().pieces(&range) };
         Ok((overlay(&range, base, dirty), size))
     }
 
@@ -283,7 +313,7 @@ impl<M: MetaApi> Fetcher<M> {
         self.meta.forget_slices(ino.get());
         self.prefetcher.take_slices(ino, 0);
         if let Some(inode) = self.files.get(ino) {
-            inode.state.lock().lists.forget();
+            inode.state.lock().forget_lists_outside(&(0..0));
         }
     }
 
@@ -295,36 +325,29 @@ impl<M: MetaApi> Fetcher<M> {
         holdfast_blocks::keys::slice_keys(slice.slice_id, slice.slice_len, self.config.block_bytes)
     }
 
-    /// Fetches the slices of pages that the kernel has kept from an earlier open. False: they are too many, or the
-    /// cluster does not answer.
-    pub async fn list_pages(&self, file: &OpenFile, pages: Range<u64>) -> bool {
-        self.list(&file.inode, pages, 1).await
-    }
-
-    /// The same in the background, for pages whose slices were forgotten.
-    pub(crate) fn list_pages_again(self: &Arc<Self>, inode: &Arc<Inode>) {
-        let (pages, is_mapped) = {
-            let mut state = inode.state.lock();
-            (state.lists.take_unlisted(), state.bases.is_mapped)
+    /// Records the bases of pages that the kernel has kept from an earlier open, and that lack no commit. False: their
+    /// slices are too many, or the cluster does not answer.
+    pub async fn adopt_pages(&self, file: &OpenFile, pages: Range<u64>) -> bool {
+        let Ok((plan, size)) = self.plan_in_place(&file.inode, pages.clone(), View::OldPages).await else {
+            return false;
         };
-        if pages.is_empty() {
-            return;
-        }
-        let (this, inode) = (self.clone(), inode.clone());
-        task::spawn(async move { this.list(&inode, pages, if is_mapped { LISTS_MAX } else { 1 }).await });
+        plan.last().is_none_or(|span| span.range.end >= pages.end.min(size))
     }
 
-    async fn list(&self, inode: &Inode, mut range: Range<u64>, plans_max: usize) -> bool {
-        for _ in 0..plans_max {
-            let Ok((plan, size)) = self.plan_in_place(inode, range.clone(), View::Committed).await else {
-                return false;
-            };
-            range.start = plan.last().map_or(size, |span| span.range.end);
-            if range.start >= range.end.min(size) {
-                return true;
+    /// Gives the pages whose bases are in deleted slices the slices that have replaced those, as after a compaction.
+    /// False: some pages have other bytes than the file, and need their slices until the kernel drops them.
+    pub async fn renew_bases(&self, ino: Ino, deleted: &BTreeSet<u64>) -> bool {
+        let Some(inode) = self.files.get(ino) else { return true };
+        let pages = || inode.state.lock().bases().map(|bases| bases.pages_from(deleted)).unwrap_or_default();
+        for mut range in pages() {
+            while !range.is_empty() {
+                let Ok((plan, _)) = self.plan_in_place(&inode, range.clone(), View::OldPages).await else {
+                    return false;
+                };
+                range.start = plan.last().map_or(range.end, |span| span.range.end);
             }
         }
-        false
+        pages().is_empty()
     }
 
     /// Drops a block from the caches of this machine.

@@ -1,6 +1,7 @@
 //! Gives the unsaved data of files up, and keeps programs away from a file that has lost some (`loss.rs`).
 
 use super::Files;
+use crate::file_state::Discard;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
@@ -21,7 +22,7 @@ impl<M: MetaApi> Files<M> {
             loop {
                 let mut progress = std::pin::pin!(inode.progress.notified());
                 progress.as_mut().enable();
-                if inode.state.lock().is_released {
+                if inode.state.lock().is_released() {
                     return;
                 }
                 progress.await;
@@ -38,24 +39,26 @@ impl<M: MetaApi> Files<M> {
 
     /// The cluster has not taken what this mount had done in this file. What is known of it is dropped.
     pub fn lost(&self, ino: Ino) {
-        let error = ClientError::WritebackLost;
-        let Some(inode) = self.get(ino) else { return self.losses.record(ino, &error) };
-        inode.give_up(&error, |state| {
-            state.lists.forget();
-            (state.version, state.own_since) = (0, 0);
-            true
-        });
+        match self.get(ino) {
+            Some(inode) => drop(inode.discard(&Discard::StepsLost)),
+            None => self.losses().record(ino, &Discard::StepsLost.error()),
+        }
+    }
+
+    /// The mount could not take pages that the kernel has written back.
+    pub fn discard_refused_pages(&self, ino: Ino) {
+        self.get(ino).inspect(|inode| _ = inode.discard(&Discard::PagesRefused));
     }
 
     /// The data of this file was written under a lock that is lost.
     pub fn discard_fenced(&self, ino: Ino) {
-        self.get(ino).inspect(|inode| _ = inode.give_up(&ClientError::SessionLost, |state| state.is_dirty()));
+        self.get(ino).inspect(|inode| _ = inode.discard(&Discard::Fenced));
     }
 
     /// Gives all uncommitted data up, because the mount must end.
     pub fn discard_unsaved(&self, error: &ClientError) {
         for inode in self.dirty() {
-            inode.give_up(error, |state| state.is_dirty());
+            inode.discard(&Discard::ForcedEnd(error.clone()));
         }
     }
 }

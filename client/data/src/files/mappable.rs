@@ -1,85 +1,88 @@
-//! The deleted slices that mappable files still need, as the bases of their pages (`page_bases.rs`).
+//! The bases of the pages of all mappable files (`page_bases.rs`): the deleted slices that they still need, and their
+//! memory.
 //!
 //! Invariant: while any file is mappable, the leader knows that it must ask before a deletion.
 
 use super::Files;
 use crate::inode::Inode;
-use crate::read_plan::SliceMap;
+use crate::page_bases::DropEpoch;
+use holdfast_common::Ino;
 use holdfast_meta::MetaApi;
-use holdfast_proto::pb;
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// Beyond this, the kernel must drop the pages of a file. It suffices for 500 000 scattered pages.
+const BASES_BYTES_MAX: usize = 48 << 20;
 
 impl<M: MetaApi> Files<M> {
     pub(crate) fn allow_mappings(&self, inode: &Inode) {
         let _turn = self.telling.lock();
-        inode.state.lock().lists.is_mappable = true;
+        inode.state.lock().became_mappable();
         self.meta.tell_page_bases(true);
     }
 
     /// Call it now and then. At each close, it would cost a message for each file.
     pub(crate) fn tell_page_bases(&self) {
         let _turn = self.telling.lock();
-        let has_any = self.all().iter().any(|inode| inode.state.lock().lists.is_mappable);
+        let has_any = self.all().iter().any(|inode| inode.state.lock().bases().is_some());
         self.meta.tell_page_bases(has_any);
     }
 
-    /// Those of these deleted slices that no page needs. A list that shows one is outdated, and is fetched again.
-    pub fn unneeded(&self, deleted: pb::SliceIds) -> pb::SliceIds {
-        let deleted: BTreeSet<u64> = deleted.ids.into_iter().collect();
-        let is_outdated = |list: &SliceMap| list.slice_ids().any(|id| deleted.contains(&id));
-        let mut unneeded = deleted.clone();
+    /// The files whose pages need some of these deleted slices, each with those that it needs.
+    pub fn needed_slices(&self, deleted: &BTreeSet<u64>) -> Vec<(Ino, BTreeSet<u64>)> {
+        let mut needed = Vec::new();
         for inode in self.all() {
-            let mut state = inode.state.lock();
-            if !state.lists.is_mappable {
-                continue;
-            }
-            let listed = state.lists.of_pages().flat_map(|list| list.slice_ids());
-            let needed: Vec<u64> = listed.chain(state.bases.slice_ids()).filter(|id| deleted.contains(id)).collect();
-            // The answer to an own commit brings the lists up to date by itself.
-            if !needed.is_empty() && state.in_commit.is_empty() {
-                state.lists.forget_if(is_outdated);
-                drop(state);
+            let slices = inode.state.lock().slices_deleted(deleted);
+            if !slices.is_empty() {
                 self.meta.forget_slices(inode.ino.get());
+                needed.push((inode.ino, slices));
             }
-            needed.iter().for_each(|id| _ = unneeded.remove(id));
         }
-        pb::SliceIds { ids: unneeded.into_iter().collect() }
+        needed
+    }
+
+    /// The file whose pages the kernel must drop, because the bases of all files take too much memory.
+    pub fn pages_to_drop(&self) -> Option<Ino> {
+        if self.ledger.bases_bytes.load(Relaxed) <= BASES_BYTES_MAX {
+            return None;
+        }
+        let bases_bytes = |inode: &Inode| inode.state.lock().bases().map(|bases| bases.memory_bytes());
+        let largest = self.all().into_iter().max_by_key(|inode| bases_bytes(inode))?;
+        largest.state.lock().request_page_drop().then_some(largest.ino)
+    }
+
+    /// The kernel is told to drop all pages of a file. Returns the argument for `Flusher::pages_dropped`.
+    pub fn page_drop_begins(&self, ino: Ino) -> DropEpoch {
+        self.get(ino).map(|inode| inode.state.lock().page_drop_begins()).unwrap_or_default()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::testing::MemoryMeta;
+    use crate::Tuning;
+    use crate::model_test::{fixture, small};
+    use crate::testing::FileCalls;
     use holdfast_common::Ino;
-    use std::sync::Arc;
+    use std::collections::BTreeSet;
 
-    const SLICE: u64 = 1 << 32;
+    const INO: Ino = Ino::new(3);
 
-    #[test]
-    fn a_slice_is_needed_until_its_list_is_replaced_or_its_stale_pages_are_dropped() {
-        for is_overwritten in [false, true] {
-            let meta = Arc::new(MemoryMeta::new());
-            let files = Files::new(meta.clone(), 1 << 20);
-            let attr = pb::Attr { size: 8, data_version: 1, ..meta.create(Ino::new(3)) };
-            let piece =
-                pb::Piece { len: 8, slice_id: SLICE, slice_len: 8, block_crc32c: vec![0], ..Default::default() };
-            let file = files.open(&attr, |_| SliceMap::new(0..8, vec![piece], 1 << 20).ok());
-            let unneeded = || files.unneeded(pb::SliceIds { ids: vec![SLICE, SLICE + 1] }).ids;
-            assert_eq!(unneeded(), [SLICE, SLICE + 1], "nobody can map the file");
+    #[tokio::test]
+    async fn a_slice_is_needed_until_the_pages_that_it_has_filled_are_dropped() {
+        let f = fixture(small(), Tuning::default()).await;
+        let file = f.data.open(&f.meta.create(INO));
+        f.data.write(&file, 0, "old".into()).await.expect("write");
+        f.data.flush(&file).await.expect("flush");
+        let deleted: BTreeSet<u64> = file.inode.state.lock().lists().all().flat_map(|list| list.slice_ids()).collect();
+        let files = &f.data.files;
+        assert_eq!(files.needed_slices(&deleted), [], "nobody can map the file");
 
-            files.allow_mappings(&file.inode);
-            assert_eq!(unneeded(), [SLICE + 1]);
-            if is_overwritten {
-                files.observe(&pb::Attr { data_version: 2, ..attr });
-                assert_eq!(unneeded(), [SLICE + 1]);
-                file.inode.state.lock().bases.dropped(2);
-            } else {
-                assert_eq!(file.inode.state.lock().lists.take_unlisted(), 0..8);
-                assert_eq!(unneeded(), [SLICE + 1], "the new list is on its way");
-                file.inode.state.lock().lists.take_unlisted();
-            }
-            assert_eq!(unneeded(), [SLICE, SLICE + 1]);
-        }
+        files.allow_mappings(&file.inode);
+        f.data.reader.fill(&file, 0..4096).await.expect("fills");
+        files.observe(&f.meta.truncate(INO, 0).expect("is there"));
+        assert_eq!(files.needed_slices(&deleted), [(INO, deleted.clone())]);
+        assert!(!f.data.fetcher.renew_bases(INO, &deleted).await, "the page is stale");
+        f.data.flusher.pages_dropped(INO, files.page_drop_begins(INO));
+        assert_eq!(files.needed_slices(&deleted), []);
     }
 }

@@ -7,13 +7,12 @@ mod lost;
 mod mappable;
 mod shown;
 
-pub use shown::Shown;
-
-use crate::inode::{DirtyFiles, Inode, State};
+use crate::file_state::{Limit, Moment};
+use crate::inode::{Inode, Ledger};
 use crate::loss::Losses;
 use crate::open_file::OpenFile;
-use crate::owners::Owners;
 use crate::read_plan::SliceMap;
+use crate::session_id::SessionId;
 use holdfast_common::{HasIno, Ino};
 use holdfast_meta::MetaApi;
 use holdfast_notes::Notes;
@@ -23,54 +22,27 @@ use std::collections::HashMap;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-
-/// The files that count together.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Limit {
-    /// As `Attr.quota`. `Ino::NONE`: all of the volume.
-    Quota(Ino),
-    /// Those of this user or this group.
-    Owners(Owners),
-}
+use std::time::Instant;
 
 pub struct Files<M> {
     meta: Arc<M>,
-    notes: Notes,
     block_bytes: u32,
     inodes: Mutex<HashMap<Ino, Arc<Inode>>>,
-    dirty_files: DirtyFiles,
-    losses: Arc<Losses>,
+    ledger: Arc<Ledger>,
     /// Held while the leader is told whether any file is mappable.
     telling: Mutex<()>,
-}
-
-impl State {
-    pub(crate) fn growth_under(&self, limit: Limit) -> u64 {
-        let counts = match limit {
-            Limit::Quota(quota) => quota == Ino::NONE || self.quota == quota,
-            Limit::Owners(Owners { uid, gid }) => self.owners.uid == uid || self.owners.gid == gid,
-        };
-        if counts { self.size_now() - self.size } else { 0 }
-    }
 }
 
 impl<M: MetaApi> Files<M> {
     pub(crate) fn new(meta: Arc<M>, block_bytes: u32) -> Self {
         let notes = meta.notes();
-        let losses = Arc::new(Losses::new(notes.clone()));
-        Files {
-            meta,
-            notes,
-            block_bytes,
-            inodes: Mutex::default(),
-            dirty_files: Arc::default(),
-            losses,
-            telling: Mutex::default(),
-        }
+        let losses = Losses::new(notes.clone());
+        let ledger = Arc::new(Ledger { notes, losses, dirty_files: Mutex::default(), bases_bytes: 0.into() });
+        Files { meta, block_bytes, inodes: Mutex::default(), ledger, telling: Mutex::default() }
     }
 
     pub fn losses(&self) -> &Losses {
-        &self.losses
+        &self.ledger.losses
     }
 
     pub(crate) fn meta(&self) -> &Arc<M> {
@@ -78,24 +50,25 @@ impl<M: MetaApi> Files<M> {
     }
 
     pub(crate) fn notes(&self) -> &Notes {
-        &self.notes
+        &self.ledger.notes
+    }
+
+    pub(crate) fn moment(&self) -> Moment {
+        let instant = Instant::now();
+        let time = self.meta.time_at(instant);
+        Moment { instant, time, session: SessionId::of(&*self.meta), level: self.meta.level() }
     }
 
     /// Makes a handle. `prefetched` gives the slices of a data version, if they are known already.
     pub(crate) fn open(&self, attr: &pb::Attr, prefetched: impl FnOnce(u64) -> Option<SliceMap>) -> OpenFile {
         let mut inodes = self.inodes.lock();
-        let new = || {
-            let (notes, losses) = (self.notes.clone(), self.losses.clone());
-            Arc::new(Inode::new(attr.ino(), self.block_bytes, notes, losses, self.dirty_files.clone()))
-        };
+        let new = || Arc::new(Inode::new(attr.ino(), self.block_bytes, self.ledger.clone()));
         let inode = inodes.entry(attr.ino()).or_insert_with(new).clone();
         {
             let mut state = inode.state.lock();
-            state.handles += 1;
-            (state.quota, state.owners) = (Ino::new(attr.quota), Owners::of(attr));
-            state.observe(attr);
-            if let Some(map) = prefetched(state.version).filter(|_| state.lists.is_empty()) {
-                state.lists.insert(map);
+            state.opened(attr, Instant::now());
+            if let Some(list) = prefetched(state.version()) {
+                state.prefetched(list);
             }
         }
         OpenFile::new(inode, Ino::new(self.meta.directory_of(attr)))
@@ -104,26 +77,18 @@ impl<M: MetaApi> Files<M> {
     /// Takes a handle back. What it has not saved is late. Returns whether it was the last one.
     pub(crate) fn close(&self, file: &OpenFile) -> bool {
         file.inode.change(|state| {
-            state.handles = state.handles.saturating_sub(1);
+            state.closed();
             if file.wrote.load(Relaxed) {
-                state.make_late(self.now());
+                state.abandoned(self.moment());
             }
-            state.handles == 0
+            !state.is_open()
         })
     }
 
+    /// The file may have been opened again, and also released. What a later handle has written, its own release saves.
     pub(crate) fn forget_if_closed(&self, inode: &Inode) {
         let mut inodes = self.inodes.lock();
-        let is_released = inode.change(|state| {
-            // The file may have been opened meanwhile, and also released.
-            if state.handles > 0 || state.is_released {
-                return false;
-            }
-            // What a later handle has written, its own release saves.
-            state.is_released = !state.is_dirty();
-            state.is_released
-        });
-        if is_released {
+        if inode.change(|state| state.release_if_idle()) {
             inodes.remove(&inode.ino);
             inode.progress.notify_waiters();
         }
@@ -138,7 +103,7 @@ impl<M: MetaApi> Files<M> {
     }
 
     pub(crate) fn dirty(&self) -> Vec<Arc<Inode>> {
-        let inos = self.dirty_files.lock().clone();
+        let inos = self.ledger.dirty_files.lock().clone();
         inos.into_iter().filter_map(|ino| self.get(ino)).collect()
     }
 
@@ -150,7 +115,7 @@ impl<M: MetaApi> Files<M> {
     /// Attributes arrived. If they are newer, what is known of an older data version is dropped.
     pub fn observe(&self, attr: &pb::Attr) {
         if let Some(inode) = self.get(attr.ino()) {
-            inode.state.lock().observe(attr);
+            inode.observe(attr);
         }
     }
 
@@ -158,7 +123,7 @@ impl<M: MetaApi> Files<M> {
     pub fn dirty_size(&self, ino: Ino) -> Option<u64> {
         let inode = self.get(ino)?;
         let state = inode.state.lock();
-        (!state.dirty.is_empty()).then(|| state.size_now())
+        (!state.dirty().is_empty()).then(|| state.size_now())
     }
 
     /// Data versions of an open inode, of which the newest is known, and its size with uncommitted writes. Between
@@ -166,7 +131,7 @@ impl<M: MetaApi> Files<M> {
     pub fn known(&self, ino: Ino) -> Option<(RangeInclusive<u64>, u64)> {
         let inode = self.get(ino)?;
         let state = inode.state.lock();
-        Some((state.own_since..=state.version, state.size_now()))
+        Some((state.own_versions(), state.size_now()))
     }
 
     /// The versions of `known`, at a moment when no commit of this mount looks like another client's. If newer
@@ -182,7 +147,7 @@ impl<M: MetaApi> Files<M> {
 
     /// Newest known data version of an open inode.
     pub fn version(&self, ino: Ino) -> Option<u64> {
-        Some(self.get(ino)?.state.lock().version)
+        Some(self.get(ino)?.state.lock().version())
     }
 
     /// Uncommitted growth of open files, bytes.
@@ -190,18 +155,10 @@ impl<M: MetaApi> Files<M> {
         self.all().iter().map(|inode| inode.state.lock().growth_under(limit)).fold(0, u64::saturating_add)
     }
 
-    /// Counts a truncation, a fallocate or a copy until `end_own_change`.
-    pub fn begin_own_change(&self, ino: Ino) {
-        self.get(ino).inspect(|inode| inode.state.lock().bases.own_changes += 1);
-    }
-
-    /// `replaced`: the kernel clears or drops these bytes of its pages.
-    pub fn end_own_change(&self, ino: Ino, replaced: &Range<u64>) {
-        let Some(inode) = self.get(ino) else { return };
-        let state = &mut *inode.state.lock();
-        state.bases.own_changes = state.bases.own_changes.saturating_sub(1);
-        state.bases.remove(replaced);
-        self.rebase(state);
+    /// This mount has truncated the file, or changed it by fallocate or by a copy. The kernel clears the `zeroed` bytes
+    /// of its pages.
+    pub fn changed_by_request(&self, ino: Ino, zeroed: Range<u64>) {
+        self.get(ino).inspect(|inode| inode.change(|state| state.changed_by_request(zeroed, self.moment())));
     }
 }
 

@@ -1,61 +1,39 @@
 //! What programs see of data that is not committed yet: its size and its times. Both stay true after the commit.
 
 use super::Files;
-use crate::write_time;
+use crate::file_state::Shown;
 use holdfast_common::{HasIno, Ino};
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
-
-/// What `Files::show_uncommitted` did.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shown {
-    /// Nothing: all data is committed.
-    Committed,
-    Uncommitted,
-    /// Nothing: a commit decides about size or times. Call `Flusher::quiet`, and ask the cluster again.
-    Unsure,
-}
+use std::time::Instant;
 
 impl<M: MetaApi> Files<M> {
     /// Puts size and times of uncommitted writes into attributes. `mtime_is_set`: utimensat(2) came after them.
     /// `is_final`: as far as they are known now, so the answer is not `Unsure`.
     pub fn show_uncommitted(&self, attr: &mut pb::Attr, mtime_is_set: bool, is_final: bool) -> Shown {
         let Some(inode) = self.get(attr.ino()) else { return Shown::Committed };
-        inode.change(|state| {
-            if !is_final && (state.times.is_some() || state.is_displaced() || state.write_time.is_open()) {
-                return Shown::Unsure;
-            }
-            if state.dirty.is_empty() {
-                return Shown::Committed;
-            }
-            attr.size = state.size_now();
-            if let Some(written) = state.write_time.show(attr, |moment| self.meta.time_at(moment)) {
-                attr.ctime = Some(write_time::later(attr.ctime.unwrap_or_default(), written));
-                attr.mtime = if mtime_is_set { attr.mtime } else { Some(written) };
-            }
-            Shown::Uncommitted
-        })
+        inode.change(|state| state.show(attr, mtime_is_set, is_final, |moment| self.meta.time_at(moment)))
     }
 
-    /// Whether others have moved the end of the file since data was appended here.
+    /// As `FileState::is_displaced`.
     pub fn is_displaced(&self, ino: Ino) -> bool {
         self.get(ino).is_some_and(|inode| inode.state.lock().is_displaced())
     }
 
     pub fn has_waiting_appends(&self, ino: Ino) -> bool {
-        self.get(ino).is_some_and(|inode| inode.state.lock().dirty.appended_at().is_some())
+        self.get(ino).is_some_and(|inode| inode.state.lock().dirty().appended_at().is_some())
     }
 
     /// Whether there are times that wait.
     pub fn has_times(&self, ino: Ino) -> bool {
-        self.get(ino).is_some_and(|inode| inode.state.lock().times.is_some())
+        self.get(ino).is_some_and(|inode| inode.state.lock().waiting_times().is_some())
     }
 
     /// Puts times that wait into attributes. True if the mtime is one of them.
     pub fn show_times(&self, attr: &mut pb::Attr) -> bool {
         let Some(inode) = self.get(attr.ino()) else { return false };
         let state = inode.state.lock();
-        let Some(times) = &state.times else { return false };
+        let Some(times) = state.waiting_times() else { return false };
         attr.atime = times.atime.or(attr.atime);
         attr.mtime = times.mtime.or(attr.mtime);
         times.mtime.is_some()
@@ -64,10 +42,6 @@ impl<M: MetaApi> Files<M> {
     /// Lets the next commit set the times, as after a write. False: no commit that is still to begin gives the file at
     /// least this size.
     pub fn touch_with_commit(&self, ino: Ino, size: u64) -> bool {
-        let Some(inode) = self.get(ino) else { return false };
-        inode.change(|state| {
-            state.wrote();
-            state.in_commit.len() < state.dirty.count() && state.dirty.end() >= Some(size)
-        })
+        self.get(ino).is_some_and(|inode| inode.change(|state| state.touch_with_commit(size, Instant::now())))
     }
 }

@@ -4,7 +4,8 @@
 //! Invariant: a file is flushed ahead once while it is open, so a wrong prediction costs it one more flush at most.
 
 use super::Flusher;
-use crate::inode::{Inode, Sharing, State};
+use crate::file_state::FileState;
+use crate::inode::Inode;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::MetaApi;
@@ -44,8 +45,8 @@ impl<M: MetaApi> Flusher<M> {
         flushed
     }
 
-    fn needs_upload(&self, state: &State) -> bool {
-        state.dirty.bytes() > u64::from(self.committer.inline_max())
+    fn needs_upload(&self, state: &FileState) -> bool {
+        state.dirty().bytes() > u64::from(self.committer.inline_max())
     }
 
     /// A program that writes each file just before its close is not in such a series, and its other files are left.
@@ -53,20 +54,19 @@ impl<M: MetaApi> Flusher<M> {
         let Some(last_wait) = *self.ahead.last_wait.lock() else { return };
         let processes = {
             let state = closing.state.lock();
-            if !state.write_time.is_idle_since(last_wait) {
+            if !state.is_idle_since(last_wait) {
                 return;
             }
-            state.writers.all()
+            state.writers().all()
         };
         for inode in self.files.dirty().iter().filter(|inode| inode.ino != closing.ino) {
             let Ok(place) = self.ahead.places.clone().try_acquire_owned() else { return };
             let mut state = inode.state.lock();
-            let is_idle = state.flushes == 0 && state.write_time.is_idle_since(last_wait);
-            let is_wanted = state.sharing == Sharing::Shared && !state.was_flushed_ahead && self.needs_upload(&state);
-            if !is_idle || !is_wanted || !state.writers.all().iter().any(|writer| processes.contains(writer)) {
+            let is_wanted = state.is_idle_since(last_wait) && self.needs_upload(&state);
+            let has_same_writer = state.writers().all().iter().any(|writer| processes.contains(writer));
+            if !is_wanted || !has_same_writer || !state.begin_flush_ahead() {
                 continue;
             }
-            state.was_flushed_ahead = true;
             drop(state);
             let flush = self.flush_in_background(inode);
             task::spawn(async move {

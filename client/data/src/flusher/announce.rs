@@ -4,6 +4,7 @@
 //! Invariant: an announcement never goes with the final size. Many tools compare only the size and whole seconds.
 
 use super::Flusher;
+use crate::file_state::Announcement;
 use crate::inode::Inode;
 use crate::session_id::SessionId;
 use holdfast_daemon::task;
@@ -12,47 +13,24 @@ use holdfast_proto::pb;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// How other clients learn that a file is being written.
-enum Announcement {
-    Time(pb::CommitWriteOp),
-    /// The file is overwritten in place, so its new mtime needs its new contents.
-    Commit,
-}
-
 impl<M: MetaApi> Flusher<M> {
     /// No commit waits for the announcement. The cluster ignores one that a commit has overtaken.
     pub(super) fn announce_writes(self: &Arc<Self>, inode: &Arc<Inode>) {
-        let Ok(turn) = Arc::clone(&inode.announcing).try_lock_owned() else { return };
-        let op = match self.announcement(inode) {
-            Some(Announcement::Time(op)) => op,
+        let live = SessionId::of(&*self.meta);
+        let time_at = |moment| self.meta.time_at(moment);
+        let announcement = inode.state.lock().announcement_begins(live, Instant::now(), time_at);
+        let op = match announcement {
+            Some(Announcement::Time(op)) => pb::CommitWriteOp { ino: inode.ino.get(), ..op },
             Some(Announcement::Commit) => return drop(self.flush_in_background(inode)),
             None => return,
         };
         let meta = self.meta.clone();
+        let inode = inode.clone();
         task::spawn(async move {
             if let Err(error) = meta.mutate(&own_creds(), op).await {
                 tracing::debug!(%error, "other clients learn of a write only with its commit");
             }
-            drop(turn);
+            inode.state.lock().announcement_ended();
         });
-    }
-
-    fn announcement(&self, inode: &Inode) -> Option<Announcement> {
-        let session = SessionId::of(&*self.meta);
-        let mut state = inode.state.lock();
-        let is_live = !state.dirty.is_empty() && state.late.is_none() && !state.dirty.has_foreign(u64::MAX, session);
-        if !is_live || state.times.is_some() {
-            return None;
-        }
-        if !state.write_time.take_announcement(Instant::now()) {
-            return None;
-        }
-        if state.size_now() == state.size {
-            return (state.flushes == 0).then_some(Announcement::Commit);
-        }
-        let written = state.write_time.interim(|moment| self.meta.time_at(moment));
-        let op =
-            pb::CommitWriteOp { ino: inode.ino.get(), written, found_version: state.version, ..Default::default() };
-        Some(Announcement::Time(op))
     }
 }

@@ -1,8 +1,9 @@
 //! A truncation or a hole needs no room for the data that it removes. So it works also while that data cannot be saved.
 
 use super::Flusher;
-use crate::chunk_writer::{Removal, Uploads};
-use crate::inode::{Inode, State};
+use crate::chunk_writer::Removal;
+use crate::file_state::Discard;
+use crate::inode::Inode;
 use crate::shortage::is_lack_of_room;
 use holdfast_blocks::keys::BlockName;
 use holdfast_common::Ino;
@@ -22,21 +23,6 @@ pub struct Cut {
     _turn: OwnedMutexGuard<()>,
 }
 
-impl State {
-    /// As `Cut::size`. None: what stays could not be committed in its place, or would give the file another size.
-    fn size_for(&self, removal: &Removal) -> Option<u64> {
-        let ((end, appends), Range { start, end: range_end }) = (self.dirty.after(removal)?, removal.range.clone());
-        if range_end != u64::MAX {
-            let keeps_appends = !appends || range_end <= self.size;
-            return (keeps_appends && self.size.max(end) == self.size_now()).then_some(self.size);
-        }
-        match end == start {
-            true => (!appends || !self.is_displaced()).then_some(start.min(self.size)),
-            false => (!appends).then_some(start),
-        }
-    }
-}
-
 impl<M: MetaApi> Flusher<M> {
     /// The flush before a range of a file is removed. Data in that range need not be saved. Call `cut` afterwards.
     ///
@@ -45,7 +31,7 @@ impl<M: MetaApi> Flusher<M> {
     pub async fn begin_cut(&self, ino: Ino, range: Range<u64>) -> Result<Option<Cut>, ClientError> {
         self.compactor.compact_after_cut(ino, range.clone());
         let Some(inode) = self.files.get(ino) else { return Ok(None) };
-        let removal = Removal { range, through: inode.state.lock().dirty.last_seq() };
+        let removal = Removal { range, through: inode.state.lock().dirty().last_seq() };
         let error = match self.flush_inode(&inode).await {
             Err(error) if is_lack_of_room(&error) && inode.check().is_ok() => error,
             flushed => return flushed.map(|_| None),
@@ -64,7 +50,7 @@ impl<M: MetaApi> Flusher<M> {
     pub async fn cut(&self, cut: Option<Cut>) {
         let Some(Cut { inode, removal, _turn, .. }) = cut else { return };
         let cut = Box::pin(self.remove_dirty(&inode, &removal)).await;
-        let unnamed = cut.unwrap_or_else(|error| inode.give_up(&error, |state| state.is_dirty()));
+        let unnamed = cut.unwrap_or_else(|error| inode.discard(&Discard::UploadsUnreadable(error)));
         Box::pin(self.uploader.delete_unnamed(&unnamed)).await;
     }
 
@@ -72,19 +58,12 @@ impl<M: MetaApi> Flusher<M> {
         // Other flushes begin uploads meanwhile.
         loop {
             let _refused = inode.wait_uploaded(removal.through).await;
-            let parted = inode.state.lock().dirty.parted(removal);
+            let parted = inode.state.lock().dirty().parted(removal);
             let bytes =
                 futures::future::try_join_all(parted.iter().map(|(_, block)| self.fetcher.block(*block))).await?;
             let unnamed = inode.change(|state| {
-                if state.dirty.uploads(removal.through) == Uploads::Running || state.dirty.parted(removal) != parted {
-                    return None;
-                }
+                let unnamed = state.cut(removal, parted.iter().copied().zip(bytes).collect(), self.files.moment())?;
                 parted.iter().for_each(|(_, block)| self.fetcher.uncache(*block));
-                let unnamed = state.dirty.cut(removal, parted.into_iter().zip(bytes).collect());
-                self.files.rebase(state);
-                state.late = state.late.and(Some(state.base));
-                state.slices_removed();
-                state.dirty_since.take_if(|_| state.dirty.is_empty());
                 Some(unnamed)
             });
             if let Some(unnamed) = unnamed {

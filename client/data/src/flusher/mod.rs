@@ -16,9 +16,11 @@ use crate::committer::Committer;
 use crate::compactor::Compactor;
 use crate::config::DataConfig;
 use crate::fetcher::Fetcher;
-use crate::files::{Files, Limit};
+use crate::file_state::{Discard, FileState, Limit};
+use crate::files::Files;
 use crate::inode::Inode;
 use crate::open_file::OpenFile;
+use crate::page_bases::DropEpoch;
 use crate::session_id::SessionId;
 use crate::shortage::{FULL_PAUSE, is_final, is_lack_of_room};
 use crate::uploader::Uploader;
@@ -74,14 +76,14 @@ struct FlushGuard<'a>(&'a Inode);
 
 impl<'a> FlushGuard<'a> {
     fn new(inode: &'a Inode) -> Self {
-        inode.state.lock().flushes += 1;
+        inode.state.lock().flush_began();
         FlushGuard(inode)
     }
 }
 
 impl Drop for FlushGuard<'_> {
     fn drop(&mut self) {
-        self.0.state.lock().flushes -= 1;
+        self.0.state.lock().flush_ended();
     }
 }
 
@@ -128,9 +130,10 @@ impl<M: MetaApi> Flusher<M> {
         let Some(inode) = self.files.get(ino) else { return Ok(()) };
         let mut _turn = None;
         if scope == Scope::Batched(ino) {
-            let through = inode.state.lock().dirty.last_seq();
+            let through = inode.state.lock().dirty().last_seq();
             _turn = Some(inode.flush_turn.lock().await);
-            let dirty = &inode.state.lock().dirty;
+            let state = inode.state.lock();
+            let dirty = state.dirty();
             if !dirty.has_any(through) || matches!(dirty.uploads(through), Uploads::Failed(_)) {
                 return Ok(());
             }
@@ -144,7 +147,7 @@ impl<M: MetaApi> Flusher<M> {
         let flush = async |inode| {
             let flushed = self.flush_inode(inode).await;
             if flushed.is_err() && matches!(scope, Scope::AllOrLate | Scope::LeftBehind { .. }) {
-                inode.change(|state| state.make_late(self.files.now()));
+                inode.change(|state| state.abandoned(self.files.moment()));
             }
             flushed.map(drop)
         };
@@ -162,7 +165,7 @@ impl<M: MetaApi> Flusher<M> {
         unsaved: Unsaved,
     ) -> Result<Option<pb::Attr>, ClientError> {
         let (inode, wrote) = (&file.inode, file.wrote.swap(false, Relaxed));
-        let through = inode.state.lock().dirty.last_seq();
+        let through = inode.state.lock().dirty().last_seq();
         let began = tokio::time::Instant::now();
         let mut flushed = self.flush_with_idle_files(inode).await;
         let may_pass = |error: &ClientError| match self.config.waits {
@@ -173,19 +176,20 @@ impl<M: MetaApi> Flusher<M> {
             tokio::time::sleep(FULL_PAUSE).await;
             flushed = self.flush_inode(inode).await;
         }
-        inode.state.lock().streamed_bytes = 0;
+        inode.state.lock().stream_ended();
         let is_failed_close = unsaved == Unsaved::GoesIfOwn && wrote && flushed.is_err();
-        *file.close_failed_at.lock() = if is_failed_close { self.files.now() } else { None };
-        match &flushed {
-            Err(error) if unsaved == Unsaved::Goes || (is_failed_close && is_final(error)) => {
-                self.committer
-                    .discard(inode, error, |state| state.dirty.has_any(through) || state.times.is_some())
-                    .await;
-            }
-            Err(_) => _ = file.wrote.fetch_or(wrote, Relaxed),
-            Ok(_) => {}
+        *file.failed_close.lock() = is_failed_close.then(|| inode.state.lock().failed_close(self.files.moment()));
+        let reason = flushed.as_ref().err().and_then(|error| match unsaved {
+            Unsaved::Goes if !is_final(error) => Some(Discard::LockEnded(error.clone())),
+            _ => (is_final(error) && (is_failed_close || unsaved == Unsaved::Goes)).then(|| Discard::of_refusal(error)),
+        });
+        if let Some(reason) = reason {
+            let is_due = |state: &FileState| state.dirty().has_any(through) || state.waiting_times().is_some();
+            self.committer.discard(inode, &reason, is_due).await;
+        } else if flushed.is_err() {
+            file.wrote.fetch_or(wrote, Relaxed);
         }
-        let refused = if unsaved == Unsaved::StaysAtSync { inode.state.lock().times_refused.take() } else { None };
+        let refused = if unsaved == Unsaved::StaysAtSync { inode.state.lock().take_times_refusal() } else { None };
         refused.map_or(flushed, Err)
     }
 
@@ -194,23 +198,24 @@ impl<M: MetaApi> Flusher<M> {
     /// # Errors
     /// The data could not be saved, and the next flush tries again. Or the file has lost data.
     async fn flush_written(&self, inode: &Arc<Inode>) -> Result<Option<pb::Attr>, ClientError> {
-        let through = {
+        {
             let state = inode.state.lock();
-            if state.dirty.is_empty() {
-                return state.loss.clone().map_or(Ok(None), Err);
+            if state.dirty().is_empty() {
+                return state.check().map(|()| None);
             }
-            state.dirty.last_seq()
-        };
+        }
         let _guard = FlushGuard::new(inode);
+        let through = self.committer.seal_all(inode).await;
         let attr = loop {
-            self.committer.seal(inode, through, self.committer.inline_max());
             let uploaded = inode.wait_uploaded(through).await;
             // A proxy refuses the blocks of a lost session. They get other names first.
-            if uploaded.is_err() && !inode.state.lock().dirty.has_foreign(through, SessionId::of(&*self.meta)) {
+            if uploaded.is_err() && !inode.state.lock().dirty().has_foreign(through, SessionId::of(&*self.meta)) {
                 uploaded?;
             }
             match self.committer.commit_through(inode, through).await {
-                Err(ClientError::Refused(FsErrno::NoBufs)) => {}
+                Err(ClientError::Refused(FsErrno::NoBufs)) => {
+                    self.committer.seal(inode, through, self.committer.inline_max())
+                }
                 committed => break committed?,
             }
         };
@@ -222,27 +227,24 @@ impl<M: MetaApi> Flusher<M> {
         let (this, inode) = (self.clone(), inode.clone());
         task::spawn(async move {
             if let Err(error) = this.flush_inode(&inode).await {
-                // Waits before the next attempt: the store or the cluster has a problem.
-                if let Some(since) = &mut inode.state.lock().dirty_since {
-                    *since = Instant::now();
-                }
+                inode.state.lock().background_flush_failed(Instant::now());
                 tracing::warn!(ino = inode.ino.get(), %error, "background flush failed; the next one tries again");
             }
         })
     }
 
-    /// Others may have changed any file meanwhile. The sooner unsaved data is committed, the less they supersede.
+    /// Others may have changed any file meanwhile. The sooner unsaved data is committed, the sooner they see it.
     pub fn session_lost(self: &Arc<Self>) {
-        self.files.all().iter().for_each(|inode| inode.state.lock().lists.forget());
+        self.files.all().iter().for_each(|inode| inode.state.lock().forget_lists_outside(&(0..0)));
         self.files.dirty().iter().for_each(|inode| _ = self.flush_in_background(inode));
     }
 
-    /// The kernel has dropped all pages of a file. It began when this data version was known.
-    pub fn pages_dropped(self: &Arc<Self>, ino: Ino, version: u64) {
+    /// The kernel has dropped all pages that a file had at the beginning of this epoch.
+    pub fn pages_dropped(self: &Arc<Self>, ino: Ino, epoch: DropEpoch) {
         let Some(inode) = self.files.get(ino) else { return };
-        inode.state.lock().bases.dropped(version);
+        inode.change(|state| state.pages_dropped(epoch));
         // No old object of these pages is deleted before their merge.
-        if inode.state.lock().bases.has_conflicts() {
+        if inode.state.lock().has_stale_write_backs(0..u64::MAX) {
             self.flush_in_background(&inode);
         }
     }
@@ -251,7 +253,7 @@ impl<M: MetaApi> Flusher<M> {
     /// attributes that are asked for meanwhile are sure. None: the file is not open.
     pub async fn quiet(&self, ino: Ino) -> Option<OwnedMutexGuard<()>> {
         let inode = self.files.get(ino)?;
-        let has_times = inode.state.lock().times.is_some();
+        let has_times = inode.state.lock().waiting_times().is_some();
         match has_times {
             // The writer gets the error from its own flush.
             true => drop(self.flush_inode(&inode).await),
@@ -260,12 +262,12 @@ impl<M: MetaApi> Flusher<M> {
         Some(inode.commits.clone().lock_owned().await)
     }
 
-    /// If others have moved the end of the file since data was appended here, commits that data, which moves it to its
-    /// place. After a failure it stays where it is, and the result is false.
+    /// If the dirty data `is_displaced`, commits it. That moves appended data to its place, and lets late data give
+    /// way. After a failure the data stays as it is, and the result is false.
     pub(crate) async fn find_place(&self, inode: &Arc<Inode>) -> bool {
         let is_displaced = inode.state.lock().is_displaced();
         if is_displaced && let Err(error) = self.flush_written(inode).await {
-            tracing::warn!(ino = inode.ino.get(), %error, "appended data has no final place yet");
+            tracing::warn!(ino = inode.ino.get(), %error, "written data has no final place yet");
             return false;
         }
         true
@@ -273,7 +275,7 @@ impl<M: MetaApi> Flusher<M> {
 
     /// Waits until the cluster has the commits of a file's staged blocks. From then on, they survive a crash.
     pub async fn secure_staged(&self, file: &OpenFile) -> Result<(), ClientError> {
-        let has_staged = file.inode.state.lock().has_staged;
+        let has_staged = file.inode.state.lock().has_staged();
         if has_staged { self.meta.barrier().await } else { Ok(()) }
     }
 
@@ -290,7 +292,8 @@ impl Scope {
             Scope::Growing(limit) => inode.state.lock().growth_under(limit) > 0,
             Scope::All | Scope::AllOrLate => true,
             Scope::LeftBehind { exiting } => {
-                let writers = &inode.state.lock().writers;
+                let state = inode.state.lock();
+                let writers = state.writers();
                 writers.has_dead() || exiting.is_some_and(|process| writers.may_include(process))
             }
         }
@@ -333,7 +336,11 @@ mod tests {
             [(Scope::All, 1, false), (Scope::Batched(Ino::new(3)), 1, false), (Scope::AllOrLate, 2, true)]
         {
             let _ = f.data.flusher.flush(scope).await;
-            assert_eq!((f.fault.counts().puts, file.inode.state.lock().late.is_some()), (puts, is_late), "{scope:?}");
+            assert_eq!(
+                (f.fault.counts().puts, file.inode.state.lock().dirty().first_late().is_some()),
+                (puts, is_late),
+                "{scope:?}"
+            );
         }
     }
 }

@@ -2,7 +2,8 @@
 //! flush has failed.
 
 use super::Flusher;
-use crate::inode::{Inode, Sharing};
+use crate::file_state::{Discard, Sharing};
+use crate::inode::Inode;
 use crate::open_file::OpenFile;
 use crate::shortage::is_final;
 use holdfast_common::error::ClientError;
@@ -11,6 +12,7 @@ use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::{FsErrno, pb};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
 
 impl<M: MetaApi> Flusher<M> {
     /// Starts with the first write, and ends with the mount.
@@ -27,10 +29,11 @@ impl<M: MetaApi> Flusher<M> {
                 this.files.tell_page_bases();
                 for inode in this.files.all() {
                     this.announce_writes(&inode);
-                    this.fetcher.list_pages_again(&inode);
-                    if inode.state.lock().handles == 0 {
+                    let is_open = inode.state.lock().is_open();
+                    let is_due = inode.state.lock().is_flush_due(Instant::now(), dirty_max);
+                    if !is_open {
                         this.tend_closed(&inode);
-                    } else if inode.is_flush_due(dirty_max) {
+                    } else if is_due && inode.times_turn.try_lock().is_ok() {
                         this.flush_in_background(&inode);
                     }
                 }
@@ -57,14 +60,14 @@ impl<M: MetaApi> Flusher<M> {
     async fn save_closed(&self, inode: &Arc<Inode>) {
         let asked = self.meta.query(&own_creds(), pb::GetattrQuery { ino: inode.ino.get() }).await;
         // Its close has succeeded, and an O_PATH descriptor may still lead to it.
-        let is_unshared = inode.state.lock().sharing == Sharing::Unshared;
+        let is_unshared = inode.state.lock().sharing() == Sharing::Unshared;
         let saved = match asked.map(|answer| answer.reply.attr.unwrap_or_default()) {
             Ok(pb::Attr { nlink: 0, .. }) if !is_unshared => Err(FsErrno::Stale.into()),
             Err(ClientError::Refused(FsErrno::Stale)) => Err(FsErrno::Stale.into()),
             _ => self.flush_inode(inode).await,
         };
         if let Some(error) = saved.err().filter(is_final) {
-            self.committer.discard(inode, &error, |state| state.handles == 0 && state.is_dirty()).await;
+            self.committer.discard(inode, &Discard::of_refusal(&error), |state| !state.is_open()).await;
         }
         self.files.forget_if_closed(inode);
     }
@@ -75,7 +78,7 @@ impl<M: MetaApi> Flusher<M> {
         for inode in self.files.all().iter().filter(|inode| inode.is_left_dirty()) {
             self.save_closed(inode).await;
             is_saved &= !inode.is_left_dirty();
-            self.committer.discard(inode, &FsErrno::NoSpc.into(), |state| state.is_dirty()).await;
+            self.committer.discard(inode, &Discard::ForcedEnd(FsErrno::NoSpc.into()), |_| true).await;
         }
         is_saved
     }

@@ -2,12 +2,12 @@
 //! data, and both are committed in one round trip. Until then, other mounts see neither.
 
 use super::Flusher;
-use crate::inode::{Inode, Times};
+use crate::file_state::Times;
+use crate::inode::Inode;
 use crate::session_id::SessionId;
 use futures::future::join;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::cancellation::Cancellation;
 use holdfast_meta::cork::corked;
 use holdfast_meta::{Answer, MetaApi, MutationContext};
 use holdfast_proto::pb;
@@ -28,10 +28,7 @@ impl<M: MetaApi> Flusher<M> {
         inode.change(|state| {
             let waits = self.committer.is_one_commit(state);
             if waits {
-                let earlier = state.times.take();
-                let (atime, mtime) = earlier.map_or((None, None), |earlier| (earlier.atime, earlier.mtime));
-                let times = times.clone();
-                state.times = Some(Times { atime: times.atime.or(atime), mtime: times.mtime.or(mtime), ..times });
+                state.times_set(times);
             }
             waits
         })
@@ -42,26 +39,23 @@ impl<M: MetaApi> Flusher<M> {
     /// # Errors
     /// As `flush_written`. Or the times were refused.
     pub(crate) async fn flush_inode(&self, inode: &Arc<Inode>) -> Result<Option<pb::Attr>, ClientError> {
-        if inode.state.lock().times.is_none() {
+        if inode.state.lock().waiting_times().is_none() {
             return self.flush_written(inode).await;
         }
         // One flush sends them, and the others wait until they are set.
         let _turn = inode.times_turn.lock().await;
-        let times = inode.state.lock().times.clone();
+        let times = inode.state.lock().waiting_times().cloned();
         let Some(times) = times else { return self.flush_written(inode).await };
         let session = SessionId::of(&*self.meta);
         let set_with_data = async {
-            // Late data may be superseded, and its times with it.
-            let is_late = {
-                let state = inode.state.lock();
-                state.late.is_some() || state.dirty.has_foreign(u64::MAX, session)
-            };
+            // The commit of late data may be refused, and its times must not arrive without it.
+            let is_late = inode.state.lock().may_give_way(session);
             if is_late { None } else { self.send_times(inode, &times, session).await }
         };
         let (flushed, first) = corked(pin!(join(self.flush_written(inode), set_with_data))).await;
         let flushed = flushed?;
         // The data came second, and its commit has set other times.
-        let is_overtaken = |attr: &pb::Attr| attr.data_version < inode.state.lock().version;
+        let is_overtaken = |attr: &pb::Attr| attr.data_version < inode.state.lock().version();
         let answer = match first {
             Some(Ok(answer)) if answer.reply.attr.as_ref().is_some_and(is_overtaken) => None,
             Some(Err(ClientError::SessionLost)) => {
@@ -76,14 +70,7 @@ impl<M: MetaApi> Flusher<M> {
         };
         let Some(answer) = answer else { return Ok(flushed) };
         if matches!(answer, Ok(_) | Err(ClientError::Refused(_))) {
-            inode.change(|state| {
-                // Unless they were changed meanwhile.
-                state.times.take_if(|waiting| *waiting == times);
-                if let Err(error) = &answer {
-                    // Nobody may hear of this flush. The program was told that the times are set.
-                    state.times_refused = Some(error.clone());
-                }
-            });
+            inode.change(|state| state.times_answered(&times, answer.as_ref().err().cloned()));
         }
         Ok(answer?.reply.attr.or(flushed))
     }
@@ -95,14 +82,10 @@ impl<M: MetaApi> Flusher<M> {
         times: &Times,
         session: SessionId,
     ) -> Option<Result<Answer<pb::EntryReply>, ClientError>> {
-        let cancellation = {
-            let mut state = inode.state.lock();
-            state.times.as_ref().filter(|waiting| *waiting == times)?;
-            state.times_in_flight.insert(Cancellation::default()).clone()
-        };
+        let cancellation = inode.state.lock().times_sending(times)?;
         let cx = MutationContext { request: None, session: Some(session.get()), cancellation: Some(&cancellation) };
         let answer = self.meta.mutate_in(cx, &times.creds, times.clone().into_op(inode.ino)).await;
-        inode.state.lock().times_in_flight = None;
+        inode.state.lock().times_sent();
         (!cancellation.is_cancelled()).then_some(answer)
     }
 }

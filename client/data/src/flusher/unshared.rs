@@ -11,7 +11,7 @@
 //!   the trash has a name.
 
 use super::Flusher;
-use crate::inode::Sharing;
+use crate::file_state::Sharing;
 use crate::open_file::OpenFile;
 use holdfast_common::Ino;
 use holdfast_meta::{MetaApi, own_creds};
@@ -22,20 +22,20 @@ use std::sync::atomic::Ordering::Relaxed;
 impl<M: MetaApi> Flusher<M> {
     /// Does nothing for a file that has neither a handle nor unsaved data.
     pub fn set_sharing(&self, ino: Ino, sharing: Sharing) {
-        self.files.get(ino).inspect(|inode| inode.change(|state| state.sharing = sharing));
+        self.files.get(ino).inspect(|inode| inode.change(|state| state.set_sharing(sharing)));
     }
 
     /// True: the file is unshared, so its data stays in memory, and this handle no longer counts as its writer.
     pub async fn skip_if_unshared(&self, file: &OpenFile) -> bool {
         let must_ask = {
             let state = file.inode.state.lock();
-            state.sharing == Sharing::Removed && !state.dirty.is_empty()
+            state.sharing() == Sharing::Removed && !state.dirty().is_empty()
         };
         if must_ask {
             let sharing = Box::pin(self.ask_for_sharing(file.ino)).await;
-            file.inode.change(|state| state.sharing = sharing);
+            file.inode.change(|state| state.set_sharing(sharing));
         }
-        let is_unshared = file.inode.state.lock().sharing == Sharing::Unshared;
+        let is_unshared = file.inode.state.lock().sharing() == Sharing::Unshared;
         if is_unshared {
             file.wrote.store(false, Relaxed);
         }
@@ -56,12 +56,6 @@ impl<M: MetaApi> Flusher<M> {
     /// Call it when no program can reach an unshared file any more. Blocks whose upload has begun stay for a commit:
     /// then the cluster has their objects deleted, which this mount may not be allowed to do.
     pub fn drop_unsent(&self, file: &OpenFile) {
-        file.inode.change(|state| {
-            if state.sharing == Sharing::Unshared {
-                state.dirty.drop_open_blocks();
-                state.slices_removed();
-                state.dirty_since.take_if(|_| state.dirty.is_empty());
-            }
-        });
+        file.inode.change(|state| state.became_unreachable());
     }
 }

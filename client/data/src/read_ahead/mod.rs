@@ -94,7 +94,7 @@ impl<M: MetaApi> ReadAhead<M> {
         if read.start == 0 && read.end >= size {
             return Manner::Whole;
         }
-        let (ino, version) = (file.ino, file.inode.state.lock().own_since);
+        let (ino, version) = (file.ino, *file.inode.state.lock().own_versions().start());
         let fetch_time = self.blocks.store.read_time(self.block_bytes.into());
         let (about, outcome) =
             (File { ino, dir: file.dir(), size, version }, self.prefetcher.prefetches.outcome(ino.get()));

@@ -7,9 +7,9 @@ mod pending;
 mod writer_test;
 
 use crate::buffer_pool::{BufferPool, Memory};
-use crate::chunk_writer::Author;
 use crate::committer::Committer;
 use crate::config::DataConfig;
+use crate::file_state::{Continuation, Write};
 use crate::files::Files;
 use crate::flusher::Flusher;
 use crate::inode::Inode;
@@ -33,6 +33,30 @@ use std::time::{Duration, Instant};
 
 /// How often a writer that waits for memory checks that an upload is running.
 const RELIEF_PAUSE: Duration = Duration::from_millis(100);
+
+/// No commit falls inside an appending write(2) of up to so many bytes.
+pub const WHOLE_APPEND_BYTES_MAX: usize = 1 << 20;
+/// Flushes wait so long for the second request of such a write. Its caller may have been done after the first.
+const NEXT_REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Lets flushes go on when an appending request has ended, in whichever way.
+struct AppendGuard<'a>(&'a Inode);
+
+impl Drop for AppendGuard<'_> {
+    fn drop(&mut self) {
+        self.0.state.lock().append_request_ended();
+        self.0.progress.notify_waiters();
+    }
+}
+
+/// How the write(2) goes on behind a part of an append of `len` bytes, which ends at `end` of those.
+fn continuation(by: WrittenBy, end: usize, len: usize) -> Option<Continuation> {
+    if end < len {
+        return (len <= WHOLE_APPEND_BYTES_MAX).then_some(Continuation::NextPart);
+    }
+    let deadline = || (tokio::time::Instant::now() + NEXT_REQUEST_TIMEOUT).into_std();
+    matches!(by, WrittenBy::Call { continues: true, .. }).then(|| Continuation::NextRequest(deadline()))
+}
 
 pub struct Writer<M> {
     meta: Arc<M>,
@@ -98,10 +122,11 @@ impl<M: MetaApi> Writer<M> {
         }
         self.flusher.start_timer();
         file.wrote.store(true, Relaxed);
-        match offset {
+        let place = match offset {
             Some(offset) => self.take(cx, &file.inode, offset, None, &data, by).await.map(|()| offset),
             None => self.take_at_end(cx, &file.inode, &data, by).await,
-        }
+        }?;
+        self.bound_slices(&file.inode).await.map(|()| place)
     }
 
     /// Takes `data` into memory, behind the end of the file. Returns its offset. Others may append as well: then the
@@ -114,7 +139,8 @@ impl<M: MetaApi> Writer<M> {
         by: WrittenBy,
     ) -> Result<u64, ClientError> {
         let _turn = inode.appends.lock().await;
-        let offset = inode.state.lock().size_now();
+        let offset = inode.state.lock().append_begins();
+        let _appending = AppendGuard(inode);
         // An earlier process of the mount may have taken it, or a part of it.
         let taken = cx
             .request
@@ -145,36 +171,33 @@ impl<M: MetaApi> Writer<M> {
             cx.check_cancelled()?;
             // Under a lost session, the data shares the fate of what was written before.
             let session = cx.session.map_or_else(|| SessionId::of(&*self.meta), SessionId::new);
-            let author = Author { session, appends: appended.is_some() };
             let in_data = skipped + part.at..skipped + part.at + part.len as usize;
             let progress = appended.and_then(|_| {
                 let (key, len) = (cx.request?.key::<kinds::Appended>(0)?, in_data.end as u64);
                 Some(move |edit: &mut Edit| edit.put(key, &kinds::Appended { len }))
             });
+            let appends = appended.is_some();
+            let continuation = appended.and_then(|_| continuation(by, in_data.end, data.len()));
             let jobs = inode.change_with(progress, |state| {
-                state.loss.clone().map_or(Ok(()), Err)?;
-                if state.dirty.is_empty() {
-                    self.files.rebase(state);
-                }
-                state.dirty_since.get_or_insert_with(Instant::now);
-                let start = offset + part.at as u64;
-                state.note_source(start..start + u64::from(part.len), by);
-                state.wrote();
-                let new_id = || self.slice_ids.next(author.session);
-                let jobs = data.with(|bytes| state.dirty.write(&part, &bytes[in_data], memory, author, new_id));
-                state.writers.wrote(by.process(), state.dirty.last_seq());
-                Ok::<_, ClientError>(jobs)
+                data.with(|bytes| {
+                    let bytes = &bytes[in_data];
+                    let write = Write { part, bytes, memory, session, appends, continuation, by, at: Instant::now() };
+                    state.written(write, || self.files.moment(), || self.slice_ids.next(session))
+                })
             })?;
             self.committer.start_uploads(inode, jobs);
         }
-        self.bound_slices(inode).await
+        Ok(())
     }
 
     /// Commits the many small slices of random writes before they become too many.
     async fn bound_slices(&self, inode: &Arc<Inode>) -> Result<(), ClientError> {
-        let (count, flushes) = {
+        let (count, is_flushing) = {
             let state = inode.state.lock();
-            (state.dirty.count(), state.flushes)
+            if state.is_within_append() {
+                return Ok(());
+            }
+            (state.dirty().count(), state.is_flushing())
         };
         if count >= self.config.tuning.slices_max {
             // This write is taken, and the next one is refused.
@@ -186,7 +209,7 @@ impl<M: MetaApi> Writer<M> {
                 .filter(|error| !is_lack_of_room(error))
                 .map_or(Ok(()), Err);
         }
-        if count >= self.config.tuning.slices_max / 4 && flushes == 0 {
+        if count >= self.config.tuning.slices_max / 4 && !is_flushing {
             self.flusher.flush_in_background(inode);
         }
         Ok(())
@@ -239,7 +262,7 @@ impl<M: MetaApi> Writer<M> {
         self.committer.check_room(ino).await?;
         let refused = self.uploader.refused_at();
         let mut waiting = if refused.is_some() { self.files.all() } else { Vec::new() };
-        waiting.retain(|inode| inode.state.lock().dirty.has_failed());
+        waiting.retain(|inode| inode.state.lock().dirty().has_failed());
         if waiting.is_empty() || refused.is_some_and(|at| at.elapsed() >= FULL_PAUSE) {
             futures::future::join_all(waiting.iter().map(|inode| self.flusher.flush_inode(inode))).await;
             self.uploader.forget_refusal(refused);

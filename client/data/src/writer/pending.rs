@@ -4,21 +4,11 @@
 //! Invariant: the file gets the same bytes, whether the change or the commit of the dirty data comes first.
 
 use super::Writer;
-use crate::inode::State;
 use crate::session_id::SessionId;
 use holdfast_common::Ino;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use std::ops::Range;
-
-impl State {
-    /// Appended data would move behind a new end, and waiting times would replace newer ones. Late data would
-    /// take the new data version for another client's.
-    fn may_be_overtaken(&self) -> bool {
-        let is_plain = self.times.is_none() && self.late.is_none() && self.dirty.appended_at().is_none();
-        is_plain && !self.dirty.is_empty() && !self.dirty.has_failed()
-    }
-}
 
 impl<M: MetaApi> Writer<M> {
     /// Whether the file has dirty data, and a change that erases this range or none may reach the cluster before it.
@@ -26,11 +16,7 @@ impl<M: MetaApi> Writer<M> {
     pub fn may_overtake(&self, ino: Ino, erased: Option<Range<u64>>, grows: bool) -> bool {
         let Some(inode) = self.files.get(ino).filter(|_| !self.was_short()) else { return false };
         let session = SessionId::of(&*self.meta);
-        let state = inode.state.lock();
-        state.may_be_overtaken()
-            && !state.dirty.has_foreign(u64::MAX, session)
-            && (!grows || state.size_now() == state.size)
-            && erased.is_none_or(|range| !state.dirty.overlaps(&range))
+        inode.state.lock().may_be_overtaken(session, erased, grows)
     }
 
     /// The same for a truncation. The commit would replace a given mtime, and clear set-ID bits.

@@ -3,7 +3,8 @@
 use holdfast_proto::pb;
 use prost::Message;
 
-/// By inode: its uncommitted data must not replace what others write after this data version.
+/// By inode: its uncommitted data must not replace what others write after this data version. Only version 0.9 writes
+/// it. Later ones use `DirtySlice::late`.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub struct Late {
     #[prost(uint64, tag = 1)]

@@ -33,7 +33,7 @@ impl<M: MetaApi> Vfs<M> {
             return Err(FsErrno::BadF.into());
         }
         let replaced = to.offset..to.offset.saturating_add(len);
-        let _resizing = self.pages.resizing(target.ino, replaced.clone()).await;
+        let _resizing = self.pages.resizing(target.ino).await;
         let _unrecorded = self.pages.forgetting_pages(target.ino, replaced);
         // The server knows only committed data. And earlier writes to the target must not hide the copy.
         self.data.flusher.flush(Scope::File(source.ino)).await?;
@@ -61,6 +61,8 @@ impl<M: MetaApi> Vfs<M> {
                 }
             }
         }
+        // The kernel drops the pages of the copy, and clears none.
+        self.data.files.changed_by_request(target.ino, 0..0);
         if target.syncs {
             self.sync_change(cx, to.fh, &target).await?;
         }

@@ -31,9 +31,9 @@ impl<M: MetaApi> Vfs<M> {
         }
         let end = offset.checked_add(len).filter(|end| *end <= FILE_BYTES_MAX).ok_or(FsErrno::FBig)?;
         let erased = (mode & !KEEP_SIZE != 0).then_some(offset..end);
-        let _resizing = self.pages.resizing(handle.ino, erased.clone().unwrap_or_default()).await;
+        let _resizing = self.pages.resizing(handle.ino).await;
         let _unrecorded = self.pages.forgetting_pages(handle.ino, offset..end);
-        let overtakes = self.data.writer.may_overtake(handle.ino, erased, mode & KEEP_SIZE == 0);
+        let overtakes = self.data.writer.may_overtake(handle.ino, erased.clone(), mode & KEEP_SIZE == 0);
         let op = pb::FallocateOp { ino: handle.ino.get(), offset, len, mode };
         if !overtakes {
             // Earlier writes are committed first. A later commit would fill a punched hole again.
@@ -49,6 +49,7 @@ impl<M: MetaApi> Vfs<M> {
             }
             self.send_fallocate(cx, &caller, op).await?;
         }
+        self.data.files.changed_by_request(handle.ino, erased.unwrap_or_default());
         if handle.syncs {
             self.sync_change(cx, fh, &handle).await?;
         }

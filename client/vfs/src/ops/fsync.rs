@@ -15,6 +15,8 @@ impl<M: MetaApi> Vfs<M> {
     pub async fn fsync(&self, cx: RequestContext<'_>, fh: Fh) -> Result<(), ClientError> {
         reported_earlier(cx)?;
         let handle = self.files.file(fh)?;
+        // The kernel has locked the inode, so no write is under way.
+        handle.file.append_call_ended();
         self.pages.holding_lock(handle.ino, cx.id(), || self.save_and_refresh(cx, fh, &handle)).await
     }
 

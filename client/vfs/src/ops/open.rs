@@ -96,6 +96,9 @@ impl<M: MetaApi> Vfs<M> {
     ) -> Opened {
         self.pages.show_created(attr);
         let opened = self.opened(cx, thread, attr, access, is_new).await;
+        if let Some(handle) = self.files.file(opened.fh).ok().filter(|_| access.reads && access.writes) {
+            self.pages.keep_or_drop_old_pages(&handle.file).await;
+        }
         self.pages.drop_stale(attr.ino()).await;
         opened
     }

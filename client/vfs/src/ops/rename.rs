@@ -4,8 +4,9 @@ use super::two_steps;
 use crate::mappings::is_guarded;
 use crate::permissions::{W_OK, X_OK};
 use crate::{Caller, NameInDir, RequestContext, Vfs, wire_name};
-use holdfast_common::HasIno;
 use holdfast_common::error::ClientError;
+use holdfast_common::{HasIno, Ino};
+use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
 use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, pb};
@@ -18,7 +19,7 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// ENOENT, EEXIST (NOREPLACE), ENOTEMPTY, EISDIR, ENOTDIR, EINVAL (a directory into itself, or unknown or
     /// contradictory flags), EPERM or EACCES (sticky directory), EROFS, ENAMETOOLONG. ESTALE: the condition does not
-    /// hold.
+    /// hold. EIO, ENOSPC: the data of a file that would replace another one cannot be saved.
     pub async fn rename(
         &self,
         cx: RequestContext<'_>,
@@ -43,7 +44,10 @@ impl<M: MetaApi> Vfs<M> {
         if two_steps::are_planted() && !exchanges {
             return self.rename_in_two_steps(cx, caller, from, to).await;
         }
-        self.store_replacement(caller, &from, &to).await?;
+        self.save_replacement(caller, &from, &to).await?;
+        if exchanges {
+            self.save_replacement(caller, &to, &from).await?;
+        }
         let condition = condition.filter(|it| *it != pb::RenameCondition::default() && self.checks_conditions());
         let op = pb::RenameOp {
             parent: from.parent.get(),
@@ -70,20 +74,28 @@ impl<M: MetaApi> Vfs<M> {
         Feature::ConditionalNames.is_at(self.meta.level())
     }
 
-    /// A file that only this machine's disk has must not replace another one: that disk could take both with it.
-    async fn store_replacement(&self, caller: Caller, from: &NameInDir, to: &NameInDir) -> Result<(), ClientError> {
-        if self.data.uploader.busy_stage().is_none() {
+    /// A file whose data only this machine has must not replace another one. Other machines would see an empty file,
+    /// and a failure of this one would take both versions.
+    async fn save_replacement(&self, caller: Caller, from: &NameInDir, to: &NameInDir) -> Result<(), ClientError> {
+        if !self.data.files.has_unsaved() && self.data.uploader.busy_stage().is_none() {
             return Ok(());
         }
-        let find = async |place: &NameInDir| match self.lookup(caller, place.parent, place.name.clone()).await {
-            // The rename gives the right refusal.
-            Err(ClientError::Refused(_)) => Ok(None),
-            found => found.map(|attr| Some(attr.ino())),
+        let find = async |place: &NameInDir| {
+            let query = pb::LookupQuery { parent: place.parent.get(), name: wire_name(place.name.clone())? };
+            match self.meta.query(&caller.creds(), query).await {
+                // The rename gives the right refusal.
+                Err(ClientError::Refused(_)) => Ok(None),
+                found => found.map(|answer| answer.reply.attr.map(|attr| attr.ino())),
+            }
         };
-        if find(to).await?.is_some()
-            && let Some(ino) = find(from).await?.filter(|ino| self.data.uploader.has_staged(*ino))
+        let is_unsaved = |ino: &Ino| self.data.files.dirty_size(*ino).is_some() || self.data.uploader.has_staged(*ino);
+        if let Some(ino) = find(from).await?.filter(is_unsaved)
+            && find(to).await?.is_some()
         {
-            self.data.uploader.drain_stage(Some(ino)).await?;
+            Box::pin(self.data.flusher.flush(Scope::File(ino))).await?;
+            if self.data.uploader.has_staged(ino) {
+                self.data.uploader.drain_stage(Some(ino)).await?;
+            }
         }
         Ok(())
     }

@@ -93,11 +93,11 @@ impl<M: MetaApi> Vfs<M> {
         ino: Ino,
         set: SetattrRequest,
     ) -> Result<pb::Attr, ClientError> {
-        let Some(size) = set.size else {
+        if set.size.is_none() {
             return self.pages.keeping_size(cx, ino, caller.pid, || self.change_attr(cx, caller, ino, set)).await;
-        };
+        }
         self.writer.refuse_if(Closing::RefusesOpens)?;
-        let _resizing = self.pages.resizing(ino, size..u64::MAX).await;
+        let _resizing = self.pages.resizing(ino).await;
         let mut attr = self.change_attr(cx, caller, ino, set).await?;
         self.pages.truncated(caller.pid, &mut attr);
         Ok(attr)
@@ -178,6 +178,7 @@ impl<M: MetaApi> Vfs<M> {
 
     fn note_truncation(&self, ino: Ino, size: u64) {
         self.inodes.sized_here(ino);
+        self.data.files.changed_by_request(ino, size..u64::MAX);
         if size == 0 {
             self.data.uploader.busy_stage().inspect(|stage| stage.emptied(ino.get()));
             self.data.files.losses().clear_unreported_loss(ino);
@@ -185,7 +186,7 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// A truncation to the size that the file has changes only its times, and the commit of its dirty data sets those.
-    /// None: it must be sent. So must the first one of an existing file, which supersedes the data of killed writers.
+    /// None: it must be sent. So must the first one of an existing file, which cuts off the data of killed writers.
     async fn leave_size_to_commit(&self, caller: &Caller, ino: Ino, set: &SetattrRequest) -> Option<pb::Attr> {
         let size = set.only_size()?;
         if self.data.files.dirty_size(ino) != Some(size) || !self.inodes.is_sized_here(ino) {

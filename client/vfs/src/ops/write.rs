@@ -1,13 +1,13 @@
 //! write(2): buffers bytes of an open file. They are durable after `flush`, `close` or `fsync`, or at once
 //! with O_SYNC.
 
-use crate::pages::Write;
+use crate::pages::{Write, page_bytes};
 use crate::process::system_call::SystemCall;
 use crate::writer::{Closing, WriteRequest};
 use crate::{Caller, RequestContext, Route, Transfer, Vfs, WriteMode};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_data::{Payload, Scope};
+use holdfast_data::{Payload, Scope, WHOLE_APPEND_BYTES_MAX};
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use std::ops::Range;
@@ -35,7 +35,9 @@ impl<M: MetaApi> Vfs<M> {
         if route == Route::Mapping {
             let ino = self.files.file(fh)?.ino;
             // The kernel does not send refused pages again.
-            return Box::pin(self.write_back(cx, transfer, data)).await.inspect_err(|_| self.data.files.lost(ino));
+            return Box::pin(self.write_back(cx, transfer, data))
+                .await
+                .inspect_err(|_| self.data.files.discard_refused_pages(ino));
         }
         self.writer.refuse_if(Closing::RefusesWrites)?;
         let handle = self.known_file(fh).await?;
@@ -43,13 +45,22 @@ impl<M: MetaApi> Vfs<M> {
         let write = Write { fh, thread, route, range: offset..offset.saturating_add(data.len() as u64), appends };
         let _writing = self.pages.writing(handle.ino, &write);
         self.pages.record_write(handle.ino, offset, &data);
-        let request = WriteRequest { fh, handle: &handle, thread: Some(thread), offset, appends, unprivileged };
+        let has_rest = if appends { self.has_rest(&write).await } else { Some(false) };
+        let continues = has_rest != Some(false);
+        let request =
+            WriteRequest { fh, handle: &handle, thread: Some(thread), offset, appends, continues, unprivileged };
         let place = self.check_and_buffer(cx, &request, data).await?;
         let len = place.end - place.start;
         let mut start = place.start;
+        // The last request of the call commits all of it.
+        let is_last = has_rest != Some(true);
         // After a write through the pages, the kernel sends an fsync by itself.
-        let syncs = mode.syncs && route == Route::Direct;
-        let settles = appends && self.pages.is_resized_by_others(handle.ino) && self.has_paged_follower(handle.ino);
+        let syncs = is_last && mode.syncs && route == Route::Direct;
+        let settles =
+            is_last && appends && self.pages.is_resized_by_others(handle.ino) && self.has_paged_follower(handle.ino);
+        if continues && (syncs || settles) {
+            handle.file.append_call_ended();
+        }
         if syncs {
             self.sync_change(cx, fh, &handle).await?;
         } else if settles {
@@ -62,6 +73,27 @@ impl<M: MetaApi> Vfs<M> {
         }
         self.pages.wrote(cx, handle.ino, &Write { range: offset..offset.saturating_add(len), ..write }, start).await;
         Ok(len as u32)
+    }
+
+    /// Whether the kernel will send more of the same appending system call. None: it may, and the call is hidden.
+    ///
+    /// The kernel ends a request after a first page that it has not read, and after 256 pages of memory. So only
+    /// requests of those shapes need a look at their caller.
+    async fn has_rest(&self, write: &Write) -> Option<bool> {
+        let Range { start, end } = write.range;
+        let page = page_bytes();
+        let whole_max = WHOLE_APPEND_BYTES_MAX as u64;
+        let may_be_first_part = match write.route {
+            Route::Direct => end - start > whole_max - page,
+            Route::Pages | Route::Mapping => !start.is_multiple_of(page) && end.is_multiple_of(page),
+        };
+        if !may_be_first_part || end - start >= whole_max {
+            return Some(false);
+        }
+        match self.pages.callers().system_call(write.thread).await {
+            Some(SystemCall::Write { len }) => Some(len > end - start && len <= whole_max),
+            _ => None,
+        }
     }
 
     /// Whether a reader may get appended bytes from the kernel's pages, without a request.
@@ -105,6 +137,7 @@ impl<M: MetaApi> Vfs<M> {
                 thread: None,
                 offset,
                 appends: false,
+                continues: false,
                 unprivileged: None,
             };
             self.check_and_buffer(cx, &request, part).await?;

@@ -8,7 +8,6 @@ use holdfast_common::{HasIno, Ino};
 use holdfast_meta::MetaApi;
 use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::pb;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -165,14 +164,9 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// Counts a truncation, a fallocate or a copy while the result lives. Returns when it may change the file.
-    /// `replaced`: the bytes that it clears or overwrites.
-    pub(crate) async fn resizing(self: &Arc<Self>, ino: Ino, replaced: Range<u64>) -> DropGuard<impl FnMut()> {
+    pub(crate) async fn resizing(self: &Arc<Self>, ino: Ino) -> DropGuard<impl FnMut()> {
         self.update(ino, Pages::begin_resize);
-        self.data.files.begin_own_change(ino);
-        let guard = DropGuard(move || {
-            self.data.files.end_own_change(ino, &replaced);
-            self.update(ino, |pages| pages.kept.resizes -= 1);
-        });
+        let guard = DropGuard(move || _ = self.update(ino, |pages| pages.kept.resizes -= 1));
         let mut stall = Stall::default();
         self.run(ino, |pages, _, now| pages.admit_resize(&mut stall, now)).await;
         guard

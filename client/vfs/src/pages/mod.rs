@@ -7,6 +7,7 @@
 
 mod agent;
 mod attributes;
+mod bases;
 mod folios;
 mod notifications;
 mod state;
@@ -19,7 +20,7 @@ pub use attributes::AttrRequest;
 use holdfast_common::lru::Lru;
 use holdfast_common::{HasIno, Ino};
 use holdfast_daemon::task;
-use holdfast_data::{Data, OpenFile};
+use holdfast_data::Data;
 use holdfast_meta::MetaApi;
 use holdfast_notes::Notes;
 use holdfast_notes::kinds::LastAppend;
@@ -172,10 +173,10 @@ impl<M: MetaApi> PageCache<M> {
     fn start_step(self: &Arc<Self>, kernel: &dyn KernelCache, ino: Ino, step: Step) {
         let (done, ended) = oneshot::channel();
         let cache = self.clone();
-        let mut dropped_version = None;
+        let mut drop_epoch = None;
         match step {
             Step::Drop => {
-                dropped_version = self.data.files.version(ino);
+                drop_epoch = Some(self.data.files.page_drop_begins(ino));
                 self.table.lock().with_attr.remove(&ino);
                 self.notify(ino, state::WHOLE, move |kernel| kernel.drop_pages(ino, 0, 0, done));
             }
@@ -189,7 +190,7 @@ impl<M: MetaApi> PageCache<M> {
         task::spawn(async move {
             // There is no answer after an unmount.
             let _ = ended.await;
-            dropped_version.inspect(|version| cache.data.flusher.pages_dropped(ino, *version));
+            drop_epoch.inspect(|epoch| cache.data.flusher.pages_dropped(ino, *epoch));
             cache.update(ino, |pages| pages.end_step(now()));
         });
     }
@@ -231,14 +232,6 @@ impl<M: MetaApi> PageCache<M> {
                 pages.invalidate();
             }
         });
-    }
-
-    /// A program can map the file for writing now. So `data` needs the slices of all pages (`page_bases.rs`).
-    pub(crate) async fn keep_or_drop_old_pages(&self, file: &OpenFile) {
-        let Some(cached) = self.with(file.ino, |pages, known, _| pages.current_pages(known)).flatten() else { return };
-        if !Box::pin(self.data.fetcher.list_pages(file, cached)).await {
-            self.update(file.ino, Pages::invalidate);
-        }
     }
 
     pub(crate) fn has_paged_writer(&self, ino: Ino) -> bool {

@@ -61,6 +61,7 @@ impl<M: MetaApi> PageCache<M> {
             }
         };
         self.record_pages(ino, &fill.range, &pieces);
+        self.bound_bases();
         Ok(pieces)
     }
 
@@ -105,6 +106,7 @@ impl<M: MetaApi> PageCache<M> {
 
     /// `data` has the bytes of a write at `place`. Returns when the kernel may get the reply.
     pub async fn wrote(self: &Arc<Self>, cx: RequestContext<'_>, ino: Ino, write: &Write, place: u64) {
+        self.bound_bases();
         let is_repeated = cx.is_repeated();
         let stale = self.run(ino, |pages, _, _| pages.stale_after_write(write, place, is_repeated)).await;
         if let Some(stale) = stale.filter(|stale| !stale.range.is_empty())

@@ -21,6 +21,10 @@ pub enum SystemCall {
     OfdLockWait,
     /// pwritev2(2) with RWF_APPEND.
     AppendByFlag,
+    /// write(2) or pwrite(2) of so many bytes.
+    Write {
+        len: u64,
+    },
     /// open(2) of an existing file with O_RDONLY.
     OpenToRead {
         path_address: u64,
@@ -53,6 +57,7 @@ struct Numbers {
     seek: &'static [c_long],
     rename: &'static [c_long],
     fcntl: &'static [c_long],
+    write: &'static [c_long],
     pwritev2: c_long,
     open: Option<c_long>,
     openat: c_long,
@@ -71,6 +76,7 @@ const NATIVE: Numbers = Numbers {
         38,
     ],
     fcntl: &[libc::SYS_fcntl],
+    write: &[libc::SYS_write, libc::SYS_pwrite64],
     pwritev2: libc::SYS_pwritev2,
     #[cfg(target_arch = "x86_64")]
     open: Some(libc::SYS_open),
@@ -78,8 +84,15 @@ const NATIVE: Numbers = Numbers {
     open: None,
     openat: libc::SYS_openat,
 };
-const I386: Numbers =
-    Numbers { seek: &[19, 140], rename: &[38, 302, 353], fcntl: &[55, 221], pwritev2: 379, open: Some(5), openat: 295 };
+const I386: Numbers = Numbers {
+    seek: &[19, 140],
+    rename: &[38, 302, 353],
+    fcntl: &[55, 221],
+    write: &[4, 181],
+    pwritev2: 379,
+    open: Some(5),
+    openat: 295,
+};
 const ARM: Numbers = Numbers { rename: &[38, 329, 382], pwritev2: 393, openat: 322, ..I386 };
 
 impl SystemCall {
@@ -125,6 +138,8 @@ impl Numbers {
             SystemCall::Rename
         } else if self.fcntl.contains(&number) && int(1) == libc::F_OFD_SETLKW {
             SystemCall::OfdLockWait
+        } else if self.write.contains(&number) {
+            SystemCall::Write { len: arguments[2] }
         } else if number == self.pwritev2 && int(5) & libc::RWF_APPEND != 0 {
             SystemCall::AppendByFlag
         } else if Some(number) == self.open && int(1) & NOT_READING == 0 {

@@ -47,6 +47,8 @@ pub(crate) struct WriteRequest<'a> {
     pub thread: Option<u32>,
     pub offset: u64,
     pub appends: bool,
+    /// The kernel may send the rest of this append in another request.
+    pub continues: bool,
     /// The caller, if it lacks CAP_FSETID.
     pub unprivileged: Option<Caller>,
 }
@@ -99,7 +101,7 @@ impl<M: MetaApi> Writer<M> {
         session: Option<SessionId>,
         mut data: Payload,
     ) -> Result<Range<u64>, ClientError> {
-        let WriteRequest { handle, thread, offset, appends, ref unprivileged, .. } = *request;
+        let WriteRequest { handle, thread, offset, appends, continues, ref unprivileged, .. } = *request;
         let len = data.len() as u64;
         let start = if appends { handle.file.size() } else { offset };
         if start.checked_add(len).is_none_or(|end| end > FILE_BYTES_MAX) {
@@ -117,6 +119,7 @@ impl<M: MetaApi> Writer<M> {
         let by = thread.map_or(WrittenBy::Mapping, |thread| WrittenBy::Call {
             kill_priv: unprivileged.is_some(),
             process: self.lives().process_of(thread),
+            continues: continues && fits == len,
         });
         let found_place =
             self.data.writer.write(cx.mutation(session), &handle.file, (!appends).then_some(start), data, by).await?;
@@ -187,6 +190,7 @@ mod tests {
             thread: Some(0),
             offset: at.unwrap_or(0),
             appends: at.is_none(),
+            continues: false,
             unprivileged: None,
         };
         writer.buffer(RequestContext::NONE, &request, None, Bytes::from_static(b"data").into()).await

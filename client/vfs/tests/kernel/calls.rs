@@ -322,7 +322,8 @@ impl File {
         let inode = &self.inode;
         let _lock = inode.lock.lock().await;
         let start = at.unwrap_or(inode.size());
-        let call = if at.is_none() && !self.access.appends { SystemCall::AppendByFlag } else { SystemCall::Other };
+        let plain = SystemCall::Write { len: bytes_of(cells.len()) };
+        let call = if at.is_none() && !self.access.appends { SystemCall::AppendByFlag } else { plain };
         if is_direct || self.bypasses_pages {
             inode.in_system_call(self.thread, call, self.write_directly(start, cells)).await;
         } else {

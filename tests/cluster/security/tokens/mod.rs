@@ -51,8 +51,13 @@ impl Scene {
 
     /// `bucket`: a URL, of S3 unless the flags say otherwise. `more`: flags of `format`.
     fn with(node_count: u64, bucket: Option<&str>, more: &[&str]) -> Scene {
+        Scene::with_env(Vec::new(), node_count, bucket, more)
+    }
+
+    /// `env`: further variables of the nodes.
+    fn with_env(mut env: Vec<(String, String)>, node_count: u64, bucket: Option<&str>, more: &[&str]) -> Scene {
         let authority = certificates(&[]);
-        let mut env = env_of_nodes(&authority);
+        env.extend(env_of_nodes(&authority));
         env.push(("HOLDFAST_METAD_AUDIT_FILES".to_owned(), "true".to_owned()));
         let cluster = Cluster::prepare(Shape { node_count, env, unverified: true, ..Shape::without_sync() });
         cluster.ids().into_iter().for_each(|id| cluster.start_node(id));

@@ -6,6 +6,7 @@ use holdfast_meta::token::Token;
 use holdfast_proto::pb;
 use holdfast_tests::admin;
 use holdfast_tests::files::{copy_range, new_file};
+use holdfast_tests::locker::Locker;
 use holdfast_tests::mount::{Mount, lasting};
 use holdfast_tests::process::{self, wait_for};
 use holdfast_tests::s3::S3Server;
@@ -134,6 +135,34 @@ fn programs_get_no_error_when_a_proxy_the_leader_or_the_mount_dies() {
             scene.proxies[0].server.restart();
         }
     }
+}
+
+#[test]
+fn uploaded_blocks_outlive_an_outage_of_all_proxies_that_ends_the_session() {
+    let env = vec![("HOLDFAST_METAD_SESSION_LEASE_S".to_owned(), "3".to_owned())];
+    let mut scene = Scene::with_env(env, 1, None, &[]);
+    let mount = scene.issue("job", WRITES).mount(&["--cache-size", "0"]);
+    let wanted = pattern(1, 20 * BLOCK_BYTES + 100);
+    let (before, meanwhile) = wanted.split_at(10 * BLOCK_BYTES + 50);
+    fs::write(scene.whole.path("job/result"), "").expect("creates");
+    let job = Locker::new(&[&mount.path("result")]);
+    let write = |part: &[u8]| {
+        let part = part.to_vec();
+        job.run(move |files| files[0].write_all(&part)).expect("writes");
+    };
+    write(before);
+    wait_for("the uploads", || (scene.bucket_bytes() >= 10 * BLOCK_BYTES as u64).then_some(()));
+    scene.proxies.iter_mut().for_each(|proxy| drop(proxy.server.end(libc::SIGKILL)));
+    write(meanwhile);
+    wait_for("the end of the session", || {
+        let status = scene.admin(&["status", &scene.meta]).ok("status").stdout;
+        (!status.contains(mount.dir.to_str().expect("text"))).then_some(())
+    });
+    scene.proxies.iter_mut().for_each(|proxy| proxy.server.restart());
+
+    job.run(|files| files[0].sync_all()).expect("syncs");
+    assert!(fs::read(scene.whole.path("job/result")).expect("reads") == wanted);
+    assert!(fs::read(mount.path("result")).expect("reads") == wanted);
 }
 
 #[test]

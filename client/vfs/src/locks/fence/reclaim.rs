@@ -12,7 +12,7 @@ use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_common::{HasIno, Ino};
 use holdfast_daemon::task;
-use holdfast_data::SessionId;
+use holdfast_data::{MAPPING_WRITER, SessionId};
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::pb;
 use std::sync::Arc;
@@ -48,13 +48,18 @@ impl<M: MetaApi> Fence<M> {
         }));
     }
 
-    /// Discards what was written under earlier sessions, in a file whose lock is lost or by a holder of such a lock.
+    /// Discards what the holders of lost locks have written under earlier sessions.
     async fn discard_fenced_data(&self, session: SessionId) {
         for lost in self.lost_locks() {
             for (ino, writers) in self.data.files.foreign_files(session) {
-                let mut is_fenced = ino == lost.ino;
+                let mut is_fenced = false;
                 for id in writers {
-                    is_fenced = is_fenced || self.is_fenced_by(&lost, Origin::Thread { id, file: Some(ino) }).await;
+                    let origin = if id == MAPPING_WRITER {
+                        Origin::Mapping(ino)
+                    } else {
+                        Origin::Thread { id, file: Some(ino) }
+                    };
+                    is_fenced = is_fenced || self.is_fenced_by(&lost, origin).await;
                 }
                 if is_fenced {
                     self.data.files.discard_fenced(ino);
