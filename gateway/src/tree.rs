@@ -106,7 +106,7 @@ impl Tree {
 
     /// Whether the user has these permissions, by mode and ACL.
     pub(crate) async fn may(&self, attr: &pb::Attr, wanted: u32) -> Result<bool, ClientError> {
-        Ok(self.user.uid == 0 || self.vfs.permissions.allows(&self.user, attr, wanted).await?)
+        Ok(self.user.uid == 0 || self.vfs.allows(&self.user, attr, wanted).await?)
     }
 
     /// # Errors

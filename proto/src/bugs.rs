@@ -118,6 +118,8 @@ pub enum Bug {
     OldRemovals,
     /// Mount: `undo` gets a file that its user could list, but not read.
     ReadablePast,
+    /// Mount: a mapped page is committed whole, over what others have changed in it.
+    UnmergedPage,
 }
 
 impl Bug {
@@ -180,6 +182,7 @@ impl Bug {
         ("unvoided-reply", Bug::UnvoidedReply),
         ("old-removals", Bug::OldRemovals),
         ("readable-past", Bug::ReadablePast),
+        ("unmerged-page", Bug::UnmergedPage),
     ];
 
     pub fn name(self) -> &'static str {

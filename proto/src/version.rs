@@ -49,6 +49,13 @@ pub fn level_for_client(level: u32, newest: u32) -> u32 {
     if level <= 9 { level.min(newest) } else { level }
 }
 
+/// The level that a client may use through a proxy. The proxy encodes each request anew, and so drops the fields of
+/// levels that it does not know.
+pub fn level_behind_proxy(welcome: &pb::Welcome) -> u32 {
+    let of_proxy = welcome.proxy_level.max(FLOOR);
+    welcome.level.min(of_proxy)
+}
+
 /// Levels of this process.
 pub fn levels() -> Levels {
     if !faults::as_released() {
@@ -84,6 +91,12 @@ mod tests {
     fn only_clients_that_know_a_level_hear_of_it() {
         assert_eq!([8, 9].map(|newest| level_for_client(8, newest)), [8, 8]);
         assert_eq!([8, 9].map(|newest| level_for_client(9, newest)), [8, 9]);
+    }
+
+    #[test]
+    fn a_client_uses_no_level_that_its_proxy_does_not_know() {
+        let behind = |level, proxy_level| level_behind_proxy(&pb::Welcome { level, proxy_level, ..Default::default() });
+        assert_eq!([behind(9, 0), behind(9, 9), behind(8, 9)], [8, 9, 8]);
     }
 
     #[test]

@@ -99,10 +99,10 @@ fn fill_parcel(notes: &Notes, n: u64) {
             payload: 29,
         }];
         let (slice_id, chunk, chunk_offset, len, appended, sealed) = (n, 25, 26, 27, yes, yes);
-        let (doubt, shared) = (Some(28), Some(piece));
+        let (doubt, shared, late) = (Some(28), Some(piece), Some(pb::OrderPoint { version: 30, ..Default::default() }));
         edit.put(
             key,
-            &kinds::DirtySlice { slice_id, chunk, chunk_offset, len, appended, sealed, doubt, shared, blocks },
+            &kinds::DirtySlice { slice_id, chunk, chunk_offset, len, appended, sealed, doubt, shared, blocks, late },
         );
         edit.put(key, &kinds::Block { len, bytes: bytes.clone(), tail: bytes.slice(1..), payload: 29 });
         edit.put((29, 0), &kinds::Payload { bytes: bytes.clone() });

@@ -134,7 +134,7 @@ async fn each_failure_that_passes_is_survived_by_every_operation() {
         setup.proxy.inject("POST", "?delete", fault.clone(), 1);
         setup.proxy.inject("DELETE", "", fault.clone(), 1);
         setup.meta.remove(Ino::new(ino));
-        assert_eq!(setup.data.reclaimer.reclaim().await, Ok(1), "{fault:?}");
+        assert_eq!(setup.data.reclaim().await, Ok(1), "{fault:?}");
         let is_once = matches!(fault, Fault::Slow(_) | Fault::Status(429 | 503));
         assert_eq!(setup.proxy.count(&fault), 4 + if is_once { 1 } else { 2 }, "{fault:?}");
         setup.proxy.heal();
@@ -220,7 +220,7 @@ async fn a_store_that_lists_late_is_waited_for_by_format_and_by_nothing_else() {
     setup.save(INO, &body(1)).await.expect("save");
     assert!(setup.read_cold(INO).await.expect("read") == body(1));
     setup.meta.remove(Ino::new(INO));
-    assert_eq!(setup.data.reclaimer.reclaim().await, Ok(1));
+    assert_eq!(setup.data.reclaim().await, Ok(1));
     let error = object::prove(&*setup.store, BLOCK_BYTES).await.expect_err("never listed").to_string();
     assert!(error.contains("step list"), "{error}");
     setup.proxy.heal();
@@ -238,7 +238,7 @@ async fn one_request_deletes_many_objects_where_the_store_can_do_that() {
         if ino == 2 {
             setup.proxy.inject("POST", "?delete", Fault::Status(501), u32::MAX);
         }
-        assert_eq!(setup.data.reclaimer.reclaim().await, Ok(1));
+        assert_eq!(setup.data.reclaim().await, Ok(1));
         assert_eq!(setup.object_count().await, 0);
         assert_eq!((count("POST"), count("DELETE")), if ino == 1 { (1, 0) } else { (2, 3) });
     }
@@ -271,10 +271,10 @@ async fn deletes_that_fail_are_done_later() {
     setup.meta.remove(Ino::new(INO));
     setup.proxy.inject("POST", "?delete", Fault::Status(500), u32::MAX);
     setup.proxy.inject("DELETE", "", Fault::Status(500), u32::MAX);
-    assert!(setup.data.reclaimer.reclaim().await.is_err());
+    assert!(setup.data.reclaim().await.is_err());
     assert_eq!(setup.meta.deleted_count(), 1);
     setup.proxy.heal();
-    assert_eq!(setup.data.reclaimer.reclaim().await, Ok(1));
+    assert_eq!(setup.data.reclaim().await, Ok(1));
     assert_eq!((setup.meta.deleted_count(), setup.object_count().await), (0, 0));
 }
 

@@ -63,6 +63,7 @@ mod files;
 mod flusher;
 mod hand_over;
 mod inode;
+mod interface;
 mod layout;
 mod loss;
 mod open_file;
@@ -99,17 +100,17 @@ pub mod testing;
 
 /// The data path of one mount. All parts may be called from many tasks at once, inside a tokio runtime.
 pub struct Data<M> {
-    pub files: Arc<Files<M>>,
-    pub writer: Writer<M>,
-    pub flusher: Arc<Flusher<M>>,
-    pub committer: Arc<Committer<M>>,
-    pub uploader: Arc<Uploader>,
-    pub reader: Reader<M>,
-    pub fetcher: Arc<Fetcher<M>>,
-    pub read_ahead: Arc<ReadAhead<M>>,
-    pub prefetcher: Arc<Prefetcher<M>>,
-    pub compactor: Arc<Compactor<M>>,
-    pub reclaimer: Reclaimer<M>,
+    files: Arc<Files<M>>,
+    writer: Writer<M>,
+    flusher: Arc<Flusher<M>>,
+    committer: Arc<Committer<M>>,
+    uploader: Arc<Uploader>,
+    reader: Reader<M>,
+    fetcher: Arc<Fetcher<M>>,
+    read_ahead: Arc<ReadAhead<M>>,
+    prefetcher: Arc<Prefetcher<M>>,
+    compactor: Arc<Compactor<M>>,
+    reclaimer: Reclaimer<M>,
 }
 
 impl<M: MetaApi> Data<M> {

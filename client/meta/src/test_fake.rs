@@ -144,6 +144,7 @@ impl World {
                 quorum_sync_ms: 0,
                 identity: String::new(),
                 announces_leader: !leads,
+                proxy_level: 0,
             });
             self.hellos += 1;
             self.held.extend((!leads).then(|| frames.clone()));

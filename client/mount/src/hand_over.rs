@@ -46,7 +46,7 @@ pub(crate) fn to_hold(
 ) -> Result<Held, ClientError> {
     let mut add = || {
         all.add(held::FUSE, &mounted.fuse)?;
-        layers.vfs.notes.file().iter().try_for_each(|notes| all.add(held::NOTES, notes))?;
+        layers.vfs.notes().file().iter().try_for_each(|notes| all.add(held::NOTES, notes))?;
         inputs.file().iter().try_for_each(|inputs| all.add(held::INPUTS, inputs))?;
         verdict.iter().try_for_each(|socket| all.add(held::VERDICT, socket))?;
         let mut stage = layers.stores.blocks.disk_stage.iter().flat_map(|stage| stage.locked());
@@ -105,7 +105,7 @@ impl KeeperLink {
             tracing::info!("if this process dies, the mount ends: taking over needs Linux 6.9");
         }
         let mut word = Word::new(Kind::Serving);
-        word.takes_over = takes_over && mounted.survives_death() && volume.layers().vfs.notes.are_on();
+        word.takes_over = takes_over && mounted.survives_death() && volume.layers().vfs.notes().are_on();
         word.device = mounted.device().map(|device| vec![device.major, device.minor]).unwrap_or_default();
         held.lock(Role::Server);
         self.channel.give(word, self.held.lock().insert(held)).context(KEEPER_GONE)?;
@@ -136,7 +136,7 @@ impl KeeperLink {
                         Ok(_) => drop(self.step(Kind::Stopped, Kind::Continue)),
                         Err(error) => self.say(Word::of(&Err(error.clone()))),
                     }
-                    layers.vfs.notes.take_parcel_away();
+                    layers.vfs.notes().take_parcel_away();
                     drop(stopped);
                     layers.meta.pause_writeback(false);
                     tracing::warn!("a remount has failed: this process goes on");
@@ -151,7 +151,7 @@ fn stop(layers: &Layers, threads: &Threads, runtime: &Handle) -> Result<Stopped,
     tracing::info!("handing the mount over");
     crash_point(Point::HandOverBegin);
     let doing = "cannot pass unsaved data on";
-    let mut parcel = layers.vfs.notes.begin_parcel().context(doing)?;
+    let mut parcel = layers.vfs.notes().begin_parcel().context(doing)?;
     layers.pack_early(&mut parcel);
     runtime.block_on(layers.send_steps());
     let stopped = threads.stop()?;

@@ -223,10 +223,10 @@ impl Server {
     /// Also turns on the internal files, which show these options.
     fn mount_config(&self, layers: &Layers) -> MountConfig {
         let mut config = self.config.mount.clone();
-        layers.meta.set_grace(grace::take_from_kernel(&mut config, layers.vfs.options.open_cache));
+        layers.meta.set_grace(grace::take_from_kernel(&mut config, layers.vfs.options().open_cache));
         config.options.read_only |= layers.session.read_only;
         if let Some(text) = self.command.describe(&layers.settings, config.options.read_only) {
-            layers.vfs.internal.turn_on(text);
+            layers.vfs.show_internal_files(text);
         }
         config
     }
@@ -242,7 +242,7 @@ impl Server {
             return Err(ClientError::Usage(format!("{why}: mount without --attr-cache and --entry-cache")));
         }
         self.command.check(layers)?;
-        let learnt = tokio::time::timeout(config.connect_timeout.max(CALL_DEADLINE), vfs.attributes.learn_root()).await;
+        let learnt = tokio::time::timeout(config.connect_timeout.max(CALL_DEADLINE), vfs.learn_root()).await;
         let learnt = learnt.map_err(|_| ClientError::Unavailable("no answer within the connect timeout".into()))?;
         learnt.context("cannot read the directory that is to be mounted")?;
         let mount = self.mount_config(layers);
@@ -305,7 +305,7 @@ impl Server {
         tracing::info!(dir = %config.dir.printable(), meta = %config.source, version, "taken over");
         // Version 0.8 leaves no last known state.
         let vfs = layers.vfs.clone();
-        task::spawn(async move { vfs.attributes.learn_root().await });
+        task::spawn(async move { vfs.learn_root().await });
         Ok((Volume::taken_over(layers), mounted))
     }
 

@@ -141,7 +141,7 @@ async fn serve(args: Serve) -> Result<(), ClientError> {
             serves_any_grant: args.any_grant,
             serves_all_users,
         };
-        let below = (layers.vfs.data.clone(), layers.stores.blocks.clone());
+        let below = (layers.vfs.data().clone(), layers.stores.blocks.clone());
         let member = Member::new(offer, (layers.meta.clone(), &layers.settings), below).await?;
         member.join().await.map_err(explain)?;
         tracing::info!(address, "serving");

@@ -128,7 +128,7 @@ async fn serve(args: Args) -> Result<(), ClientError> {
     let served = async {
         check(layers)?;
         let bucket = layers.stores.blocks.bucket.clone();
-        let proxy = Proxy::new(layers.meta.clone(), layers.vfs.data.clone(), bucket, layers.settings.block_size);
+        let proxy = Proxy::new(layers.meta.clone(), layers.vfs.data().clone(), bucket, layers.settings.block_size);
         tracing::info!(address, "serving");
         tokio::select! {
             Err(error) = server::serve(proxy, listener) => Err(Failed::new("cannot serve", error).into()),

@@ -83,7 +83,7 @@ impl<M: MetaApi> Vfs<M> {
             ..FileHandle::new(self.data.reopen(noted), Owners { uid: noted.uid, gid: noted.gid }, access, false, false)
         };
         if handle.writable && !handle.bypasses_pages {
-            self.data.flusher.allow_mappings(&handle.file);
+            self.data.allow_mappings(&handle.file);
         }
         self.files.put_file(fh, handle);
         // The notes do not tell.

@@ -29,7 +29,7 @@ async fn a_close_reports_times_that_were_dropped() {
     let (vfs, fh) = written_file(pb::TimeSpec::default()).await;
     let mtime = Some(pb::SetTime { now: false, time: Some(pb::TimeSpec { sec: 5, nsec: 0 }) });
     vfs.setattr(CX, Caller::ROOT, INO, SetattrRequest { mtime, ..SetattrRequest::default() }).await.expect("sets");
-    vfs.data.files.writer_died(std::process::id(), Instant::now());
+    vfs.data.writer_died(std::process::id(), Instant::now());
     assert_eq!(vfs.close(fh.closed_by(LockOwner::new(1))).await, Err(FsErrno::Io.into()));
 }
 
@@ -39,7 +39,7 @@ async fn only_a_change_after_the_death_of_its_writer_supersedes_data() {
     let (writer, child) = (std::process::id(), std::process::id() + 1);
     for (dead, changed, is_saved) in [(writer, past, true), (writer, future, false), (child, future, true)] {
         let (vfs, fh) = written_file(changed).await;
-        vfs.data.files.writer_died(dead, Instant::now());
+        vfs.data.writer_died(dead, Instant::now());
         assert_eq!(vfs.close(fh.closed_by(LockOwner::new(1))).await.is_ok(), is_saved, "{dead} {changed:?}");
     }
 }

@@ -106,45 +106,45 @@ const ATIMES_AT_END: Duration = Duration::from_secs(5);
 
 /// One mounted filesystem. All methods may be called from many tasks at once.
 pub struct Vfs<M: MetaApi> {
-    pub meta: Arc<M>,
-    pub data: Arc<Data<M>>,
-    pub notes: Notes,
-    pub options: VfsOptions,
+    meta: Arc<M>,
+    data: Arc<Data<M>>,
+    notes: Notes,
+    options: VfsOptions,
     // The parts. Each knows only those above it.
     inodes: Arc<Inodes>,
-    pub pages: Arc<PageCache<M>>,
+    pages: Arc<PageCache<M>>,
     orphans: Orphans<M>,
     files: Arc<OpenFiles>,
     abandoned: Arc<abandoned::Table>,
-    pub attributes: Arc<Attributes<M>>,
-    pub permissions: Permissions<M>,
-    pub reader: Arc<Reader<M>>,
-    pub writer: Arc<Writer<M>>,
+    attributes: Arc<Attributes<M>>,
+    permissions: Permissions<M>,
+    reader: Arc<Reader<M>>,
+    writer: Arc<Writer<M>>,
     directory_locks: Arc<DirectoryLocks<M>>,
-    pub fence: Arc<Fence<M>>,
+    fence: Arc<Fence<M>>,
     locks: Arc<Locks<M>>,
     mappings: MappingGuard<M>,
     tree_walks: tree_walks::TreeWalks,
     file_uses: FileUses,
     who_reports: ops::who::Reports,
-    pub moments: moments::Moments<M>,
+    moments: moments::Moments<M>,
     removers: process::removers::Removers,
     /// Unset without a kernel.
     device: OnceLock<Device>,
-    pub internal: Internal,
-    pub subscribers: Subscribers,
+    internal: Internal,
+    subscribers: Subscribers,
 }
 
 impl<M: MetaApi> Vfs<M> {
     pub fn new(meta: Arc<M>, data: Arc<Data<M>>, options: VfsOptions) -> Arc<Self> {
-        data.committer.trust_writers();
+        data.trust_writers();
         let base = Base::new(meta, data, options);
         let attributes = Arc::new(Attributes::new(&base));
         let permissions = Permissions::new(&base, attributes.clone());
         let reader = Arc::new(Reader::new(&base, attributes.clone()));
         let writer = Arc::new(Writer::new(&base, attributes.clone()));
         let table = LockTable::new(base.inodes.clone(), base.notes.clone());
-        let table = Arc::new(table.waiting_for_ever(base.data.flusher.waits()));
+        let table = Arc::new(table.waiting_for_ever(base.data.waits_in_outages()));
         let directory_locks = Arc::new(DirectoryLocks::new(&base));
         let fence = Fence::new(&base, table.clone(), directory_locks.clone());
         let locks = Arc::new(Locks::new(&base, table, fence.clone(), attributes.clone(), writer.clone()));
@@ -207,19 +207,16 @@ impl<M: MetaApi> Vfs<M> {
         }
         // Or programs would go on reading the lost data from the kernel's pages.
         let pages = Arc::downgrade(&self.pages);
-        self.data
-            .files
-            .losses()
-            .on_loss(Box::new(move |ino| pages.upgrade().iter().for_each(|pages| pages.invalidate(ino))));
+        self.data.losses().on_loss(Box::new(move |ino| pages.upgrade().iter().for_each(|pages| pages.invalidate(ino))));
     }
 
     /// Makes all written data durable, at unmount. Failures are logged. True if there were none, and a mount has lost
     /// no data before.
     pub async fn shutdown(&self) -> bool {
         // Programs behind a kernel often miss the error of a close.
-        let mut clean = self.pages.kernel().is_none() || !self.data.files.losses().has_lost_data();
+        let mut clean = self.pages.kernel().is_none() || !self.data.losses().has_lost_data();
         clean &= self.close_files().await;
-        clean &= self.data.flusher.save_all_closed().await;
+        clean &= self.data.save_all_closed().await;
         // An unmount does not wait for a cluster that is away.
         if tokio::time::timeout(ATIMES_AT_END, self.reader.send_atimes()).await.is_err() {
             tracing::debug!("access times of the last reads were not sent");
@@ -231,10 +228,10 @@ impl<M: MetaApi> Vfs<M> {
     pub async fn close_files(&self) -> bool {
         let mut clean = true;
         for (fh, handle) in self.files.take_files() {
-            let flushed = self.data.flusher.flush_handle(&handle.file, Unsaved::StaysAtSync).await;
+            let flushed = self.data.flush_handle(&handle.file, Unsaved::StaysAtSync).await;
             self.data.release(handle.file.clone()).await;
             if let Err(error) = flushed
-                && self.data.files.dirty_size(handle.ino).is_none()
+                && self.data.dirty_size(handle.ino).is_none()
             {
                 tracing::error!(ino = handle.ino.get(), fh = fh.0, %error, "data of an open file was lost at unmount");
                 clean = false;

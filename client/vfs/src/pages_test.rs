@@ -55,7 +55,7 @@ impl Scene {
 
     /// Runs `work` after a commit has happened, and before its answer arrives.
     async fn overtaking<T>(&self, work: impl Future<Output = T>) -> T {
-        let commit = async { self.vfs.data.flusher.flush(Scope::File(INO)).await.expect("commits") };
+        let commit = async { self.vfs.data.flush_scope(Scope::File(INO)).await.expect("commits") };
         let late = self.meta.late_commits.lock().await;
         let answer = async {
             sleep(2 * LONG).await;
@@ -88,7 +88,7 @@ impl Scene {
 #[tokio::test(start_paused = true)]
 async fn an_open_keeps_the_pages_of_a_commit_that_no_close_has_followed() {
     let scene = Scene::new().await;
-    scene.vfs.data.flusher.flush(Scope::File(INO)).await.expect("commits");
+    scene.vfs.data.flush_scope(Scope::File(INO)).await.expect("commits");
     assert!(scene.open_keeps_pages().await);
 }
 
@@ -109,7 +109,7 @@ async fn an_open_that_overtakes_the_answer_to_a_commit_drops_pages_only_if_other
 async fn a_stat_a_lock_and_the_follower_that_overtake_the_answer_to_a_commit_drop_nothing() {
     let scene = Scene::new().await;
     let follow = async {
-        scene.vfs.data.files.observe(&file_attr(INO, 1, 2));
+        scene.vfs.data.observe(&file_attr(INO, 1, 2));
         scene.vfs.pages.refresh(INO).await;
     };
     let all = scene.overtaking(async { tokio::join!(follow, scene.stat(), scene.lock()) });
@@ -119,7 +119,7 @@ async fn a_stat_a_lock_and_the_follower_that_overtake_the_answer_to_a_commit_dro
 #[tokio::test(start_paused = true)]
 async fn a_lock_waits_for_the_pages_that_a_stat_drops_and_drops_them_no_second_time() {
     let scene = Scene::new().await;
-    scene.vfs.data.flusher.flush(Scope::File(INO)).await.expect("commits");
+    scene.vfs.data.flush_scope(Scope::File(INO)).await.expect("commits");
     scene.version.fetch_add(1, Relaxed);
     let lock = async {
         sleep(LONG / 5).await;
@@ -134,7 +134,7 @@ async fn a_lock_waits_for_the_pages_that_a_stat_drops_and_drops_them_no_second_t
 #[tokio::test(start_paused = true)]
 async fn a_lock_waits_for_those_pages_also_when_the_stat_has_stopped_waiting() {
     let scene = Scene::new().await;
-    scene.vfs.data.flusher.flush(Scope::File(INO)).await.expect("commits");
+    scene.vfs.data.flush_scope(Scope::File(INO)).await.expect("commits");
     scene.version.fetch_add(1, Relaxed);
     assert!(timeout(LONG, scene.stat()).await.is_err());
     let mut lock = std::pin::pin!(scene.lock());
@@ -155,7 +155,7 @@ async fn syncfs_commits_the_data_of_an_open_file_and_keeps_its_pages() {
 #[tokio::test(start_paused = true)]
 async fn the_end_of_the_session_drops_the_pages_of_an_open_file() {
     let scene = Scene::new().await;
-    scene.vfs.data.flusher.flush(Scope::File(INO)).await.expect("commits");
+    scene.vfs.data.flush_scope(Scope::File(INO)).await.expect("commits");
     assert!(scene.open_keeps_pages().await);
     pushes::session_lost(&scene.vfs, SessionId::of(&*scene.meta));
     assert!(!scene.open_keeps_pages().await);

@@ -129,9 +129,9 @@ pub fn work<M: MetaApi>(data: &Arc<Data<M>>, event: Event) {
     let data = data.clone();
     task::spawn(async move {
         let (done, result) = match event {
-            Event::Pack(_) => ("packed inline data", data.compactor.pack().await),
-            Event::Repack(_) => ("freed objects of which little was left", data.compactor.repack_volume().await),
-            Event::Reclaim(_) => ("deleted the objects of removed data", data.reclaimer.reclaim().await),
+            Event::Pack(_) => ("packed inline data", data.pack().await),
+            Event::Repack(_) => ("freed objects of which little was left", data.repack_volume().await),
+            Event::Reclaim(_) => ("deleted the objects of removed data", data.reclaim().await),
             _ => return,
         };
         match result {
@@ -147,7 +147,7 @@ pub(crate) fn session_lost<M: MetaApi>(vfs: &Arc<Vfs<M>>, session: SessionId) {
         session = session.get(),
         "the session was lost: unsaved data is kept unless others have changed its file"
     );
-    vfs.data.flusher.session_lost();
+    vfs.data.session_lost();
     vfs.fence.reclaim_in_background(session);
     vfs.inodes.session_is_lost().into_iter().for_each(|ino| vfs.pages.invalidate(ino));
 }

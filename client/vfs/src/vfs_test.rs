@@ -408,7 +408,7 @@ async fn times_that_were_refused_in_the_background_are_told_at_the_close() {
     let set = SetattrRequest { mtime: Some(pb::SetTime { now: false, time: Some(past) }), ..Default::default() };
     let shown = vfs.setattr(CX, Caller::ROOT, INO, set).await.expect("waits for the data");
     assert_eq!(shown.mtime, Some(past));
-    assert_eq!(vfs.data.flusher.flush(Scope::File(INO)).await, Err(FsErrno::Perm.into()));
+    assert_eq!(vfs.data.flush_scope(Scope::File(INO)).await, Err(FsErrno::Perm.into()));
     assert_eq!(vfs.close(fh.closed_by(LockOwner::NONE)).await, Err(FsErrno::Perm.into()));
     assert_eq!(vfs.flush(fh).await, Err(FsErrno::Perm.into()), "another descriptor may be left");
     assert_eq!(vfs.close(fh.closed_by(LockOwner::NONE)).await, Ok(()));

@@ -338,7 +338,7 @@ impl File {
     #[doc(hidden)]
     pub fn leave_unfinished(&self) {
         if let Ok((vfs, _)) = self.open.volume.parts() {
-            vfs.writer.leave_unfinished(self.open.fh);
+            vfs.leave_unfinished(self.open.fh);
         }
     }
 }
@@ -418,7 +418,7 @@ impl Drop for Open {
         // A volume that is being closed saves the file itself.
         let _ = self.volume.spawn(async move {
             if has_panicked {
-                volume.vfs().writer.leave_unfinished(fh);
+                volume.vfs().leave_unfinished(fh);
             }
             if let (Err(error), false) = (close(&volume, fh).await, is_unnamed) {
                 tracing::error!(ino = ino.get(), %error, "data of a file that was dropped is lost");

@@ -115,9 +115,9 @@ impl Volume {
     /// Also if something that was acknowledged since the last call is lost.
     pub async fn sync(&self) -> Result<()> {
         let (vfs, _) = self.parts()?;
-        vfs.meta.barrier().await?;
-        vfs.data.uploader.drain_stage(None).await?;
-        let losses = vfs.meta.losses() + vfs.data.files.losses().loss_count();
+        vfs.meta().barrier().await?;
+        vfs.data().drain_stage(None).await?;
+        let losses = vfs.meta().losses() + vfs.data().losses().loss_count();
         if self.0.losses_told.swap(losses, SeqCst) == losses { Ok(()) } else { Err(ClientError::WritebackLost.into()) }
     }
 

@@ -197,7 +197,7 @@ impl Volume {
         let after = if let Since::After(Cursor(cursor)) = since { Some(cursor) } else { None };
         let below = Bytes::from(names.join(&b'/'));
         let ask = pb::ChangesQuery { after, from_oldest: since == Since::Oldest, root: vfs.root().get(), below };
-        let mut watch = Watch { volume: self.clone(), ask, news: vfs.subscribers.changes.subscribe(), ended: None };
+        let mut watch = Watch { volume: self.clone(), ask, news: vfs.subscribe_to_changes(), ended: None };
         let first = watch.ask().await?;
         watch.ask.after = after.or(first.began);
         for above in path.as_ref().components().collect::<PathBuf>().ancestors() {
@@ -259,7 +259,7 @@ impl Watch {
     async fn ask(&self) -> Result<pb::ChangesReply> {
         loop {
             let (vfs, caller) = self.volume.parts()?;
-            match vfs.meta.query(&caller.creds(), self.ask.clone()).await.map_err(Error::from) {
+            match vfs.meta().query(&caller.creds(), self.ask.clone()).await.map_err(Error::from) {
                 Err(Error::Refused(Errno::Again)) if self.ask.after.is_none() => tokio::time::sleep(PREPARING).await,
                 // A new one begins by itself.
                 Err(Error::SessionLost) => tokio::time::sleep(PREPARING).await,

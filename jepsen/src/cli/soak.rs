@@ -30,8 +30,8 @@ impl Soak {
         while rounds.len() < self.rounds.max(1) || began.elapsed().as_secs() / 60 < self.minutes {
             let plan = Plan { seed: first.seed.wrapping_add(rounds.len() as u64), ..first.clone() };
             worst = worst.max(self.run.write_all(&plan, &run::round(&plan, &world, &say)?)?);
-            world.empty(plan.may_leak())?;
-            let levels = run::levels::measure(&world);
+            let spared = world.empty(plan.may_leak())?;
+            let levels = run::levels::measure(&world, spared);
             println!("round {} ends at {} s: {levels:?}", rounds.len() + 1, began.elapsed().as_secs());
             rounds.push(levels);
         }

@@ -6,7 +6,8 @@ use holdfast_tests::files::{files_below, object_count};
 use std::fs;
 
 /// Of several processes of one kind, the largest counts: which node leads is a matter of chance.
-pub(crate) fn measure(world: &World) -> Levels {
+/// `spared`: so many objects are no leak.
+pub(crate) fn measure(world: &World, spared: u64) -> Levels {
     let mut levels = Levels::new();
     let mut note = |user, resource, amount: u64| {
         let level = levels.entry((user, resource)).or_default();
@@ -33,6 +34,6 @@ pub(crate) fn measure(world: &World) -> Levels {
         let bytes: u64 = files.iter().filter_map(|file| Some(file.metadata().ok()?.len())).sum();
         note("node", Resource::LogMib, bytes >> 20);
     }
-    note("bucket", Resource::Objects, object_count(&world.bucket()) as u64);
+    note("bucket", Resource::Objects, (object_count(&world.bucket()) as u64).saturating_sub(spared));
     levels
 }

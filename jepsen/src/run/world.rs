@@ -270,7 +270,9 @@ impl World {
 
     /// Removes all files, the root's extended attributes and the change log. Leaked objects stay to be counted, unless
     /// faults excuse them.
-    pub(crate) fn empty(&self, may_leak: bool) -> Result<(), String> {
+    ///
+    /// Returns how many objects `gc` has spared for sessions that may still come back.
+    pub(crate) fn empty(&self, may_leak: bool) -> Result<u64, String> {
         for mount in self.mounts.first().into_iter().chain(&self.second) {
             let mut remove = Command::new("sh");
             remove.args(["-c", r#"find "$0" -mindepth 1 -maxdepth 1 -exec "$1" rmr {} + && sync "$0""#]);
@@ -289,14 +291,17 @@ impl World {
             std::thread::sleep(DELETES_WITHIN);
             (before, left) = (left, object_count(&self.bucket()));
         }
+        let mut spared = 0;
         if may_leak {
-            self.cluster.holdfast(&["gc", &self.meta, "--delete"]).ok("holdfast gc");
+            let gc = self.cluster.holdfast(&["gc", &self.meta, "--delete", "--json"]).ok("holdfast gc");
+            let report: serde_json::Value = serde_json::from_str(&gc.stdout).map_err(|error| format!("gc: {error}"))?;
+            spared = report["uncommitted"]["objects"].as_u64().ok_or("gc does not count uncommitted objects")?;
         }
         for keep in ["0", KEEP_CHANGES] {
             self.cluster.holdfast(&["config", &self.meta, "--keep-changes", keep]).ok("holdfast config");
         }
         std::thread::sleep(Duration::from_millis(self.setup.stale_ms));
-        Ok(())
+        Ok(spared)
     }
 
     /// A new read-only mount for the final reads. It has nothing cached.

@@ -284,6 +284,26 @@ fn no_part_of_the_filesystem_knows_the_whole() {
 }
 
 #[test]
+fn the_owners_of_unsaved_data_have_no_public_field() {
+    let owners = [
+        ("client/vfs/src/lib.rs", "struct Vfs<"),
+        ("client/data/src/lib.rs", "struct Data<"),
+        ("client/data/src/file_state/mod.rs", "struct FileState "),
+    ];
+    let mut complaints = Vec::new();
+    for (path, head) in owners {
+        let sources = sources();
+        let source = sources.iter().find(|source| source.path == path).expect(path);
+        let item = source.code().skip_while(|(_, line)| !line.contains(head));
+        let fields: Vec<_> = item.skip(1).take_while(|(_, line)| *line != "}").collect();
+        assert!(!fields.is_empty(), "{path} has no {head}");
+        let public = fields.iter().filter(|(_, line)| line.trim_start().starts_with("pub"));
+        complaints.extend(public.map(|(number, _)| format!("{path}:{number}: offer a method in place of this field")));
+    }
+    report(&complaints);
+}
+
+#[test]
 fn the_work_of_commands_neither_reads_arguments_nor_prints() {
     let mut complaints = Vec::new();
     let is_work = |source: &&Source| ["client/admin/", "client/bench/"].iter().any(|dir| source.path.starts_with(dir));

@@ -266,8 +266,7 @@ impl<M: MetaApi> Fs for OpsFs<M> {
             let by = WrittenBy::Call { kill_priv: self.user.uid != 0, process: 0, continues: false };
             let result = self
                 .data
-                .writer
-                .write(
+                .write_payload(
                     holdfast_meta::MutationContext::NONE,
                     &file,
                     Some(offset),

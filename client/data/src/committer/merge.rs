@@ -34,6 +34,7 @@ use holdfast_blocks::keys::BlockName;
 use holdfast_blocks::read::Manner;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, own_creds};
+use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::limits::{CHUNK_BYTES, COMMIT_SLICES_MAX};
 use holdfast_proto::pb;
 use std::ops::Range;
@@ -153,7 +154,7 @@ impl<M: MetaApi> Merger<M> {
                 };
                 (state.found(), write_backs)
             };
-            if write_backs.bases.iter().all(Vec::is_empty) {
+            if write_backs.bases.iter().all(Vec::is_empty) || planted(Bug::UnmergedPage) {
                 *merge = Merge::default();
                 return Ok(());
             }

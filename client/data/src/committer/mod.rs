@@ -7,6 +7,8 @@
 mod merge;
 mod renewal;
 
+pub(crate) use renewal::Reclaim;
+
 use crate::chunk_writer::{Batch, Renewal, UploadJob, Uploads};
 use crate::compactor::Compactor;
 use crate::config::DataConfig;
@@ -29,7 +31,7 @@ use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::{FsErrno, pb};
 use merge::{Merge, Merger};
 use parking_lot::Mutex;
-use renewal::{Reclaim, Renewer};
+use renewal::Renewer;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};

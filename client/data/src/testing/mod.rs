@@ -27,7 +27,6 @@ pub trait FileCalls {
     async fn write(&self, file: &OpenFile, offset: u64, bytes: Bytes) -> Result<(), ClientError>;
     /// Returns the offset of the bytes.
     async fn append(&self, file: &OpenFile, bytes: Bytes) -> Result<u64, ClientError>;
-    async fn read(&self, file: &OpenFile, offset: u64, len: u32) -> Result<Vec<Bytes>, ClientError>;
     async fn flush(&self, file: &OpenFile) -> Result<Option<pb::Attr>, ClientError>;
 }
 
@@ -38,10 +37,6 @@ impl<M: MetaApi> FileCalls for Data<M> {
 
     async fn append(&self, file: &OpenFile, bytes: Bytes) -> Result<u64, ClientError> {
         self.writer.write(holdfast_meta::MutationContext::NONE, file, None, bytes.into(), BY).await
-    }
-
-    async fn read(&self, file: &OpenFile, offset: u64, len: u32) -> Result<Vec<Bytes>, ClientError> {
-        self.reader.read(file, offset, len).await
     }
 
     async fn flush(&self, file: &OpenFile) -> Result<Option<pb::Attr>, ClientError> {

@@ -260,7 +260,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
             let rename = |caller| vfs.rename(state.context(), caller, from.clone(), to.clone(), flags, None);
             as_allowed(&vfs, caller, Judged::Names(&[from.clone(), to.clone()]), rename).await?;
             moved_dirs.renamed(&from, &to, flags & libc::RENAME_EXCHANGE != 0);
-            names.renamed(&from, &to, |dir| vfs.meta.has_lease(dir.get())).await;
+            names.renamed(&from, &to, |dir| vfs.meta().has_lease(dir.get())).await;
             Ok(())
         };
         self.run(Needs::Names, Asked::new(req, "rename", parent), reply, work, View::empty);
@@ -273,9 +273,9 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
             let attr = vfs.link(state.context(), caller, ino, parent, name).await?;
             if covering(&attr) == 0 {
-                names.linked(ino, |dir| vfs.meta.has_lease(dir.get())).await;
+                names.linked(ino, |dir| vfs.meta().has_lease(dir.get())).await;
             }
-            Ok((attr, vfs.attributes.validate_kernel_acls(&attr) && vfs.attributes.may_cache_attr(&attr)))
+            Ok((attr, vfs.validate_kernel_acls(&attr) && vfs.may_cache_attr(&attr)))
         };
         let done = move |view: View, reply, (attr, is_cached)| view.of_name(&named).entry_with(reply, attr, is_cached);
         self.run(job, Asked::new(req, "link", ino), reply, work, done);
@@ -320,7 +320,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
             let (attr, opened) = vfs.create(state.context(), maker, parent, name, asked, flags.0).await?;
             guests::made(&caller, parent, &attr);
-            let is_cached = vfs.attributes.may_cache_created(&attr);
+            let is_cached = vfs.may_cache_created(&attr);
             Ok((attr, opened, is_cached))
         };
         let done = move |view: View, reply, (attr, opened, is_cached)| {
@@ -363,7 +363,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         reply: ReplyWrite,
     ) {
         self.solo.note_copy(data.len());
-        self.vfs.writer.note_writer(Fh(fh.0), req.pid());
+        self.vfs.note_writer(Fh(fh.0), req.pid());
         let route = match flags {
             _ if flags.contains(fuser::WriteFlags::FUSE_WRITE_CACHE) => Route::Mapping,
             _ if flags.contains(fuser::WriteFlags::FUSE_WRITE_LOCKOWNER) => Route::Direct,

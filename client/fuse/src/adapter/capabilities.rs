@@ -16,8 +16,8 @@ const BACKGROUND_MAX: u16 = 256;
 /// programs of its machine.
 pub(super) fn unwanted(vfs: &Vfs<impl MetaApi>) -> InitFlags {
     let mut unwanted = InitFlags::empty();
-    unwanted.set(InitFlags::FUSE_POSIX_LOCKS | InitFlags::FUSE_FLOCK_LOCKS, vfs.meta.is_frozen());
-    unwanted.set(InitFlags::FUSE_POSIX_ACL, !vfs.options.acls);
+    unwanted.set(InitFlags::FUSE_POSIX_LOCKS | InitFlags::FUSE_FLOCK_LOCKS, vfs.meta().is_frozen());
+    unwanted.set(InitFlags::FUSE_POSIX_ACL, !vfs.options().acls);
     unwanted
 }
 

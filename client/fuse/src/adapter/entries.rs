@@ -32,7 +32,7 @@ impl<M: MetaApi> fmt::Debug for Recalls<M> {
 
 impl<M: MetaApi> NameCache for Recalls<M> {
     fn recalled(&self, dirs: &[u64]) -> Option<BoxFuture<'static, ()>> {
-        self.vfs.upgrade().inspect(|vfs| vfs.attributes.lease_is_recalled());
+        self.vfs.upgrade().inspect(|vfs| vfs.lease_is_recalled());
         self.names.recalled(dirs)
     }
 }
@@ -52,13 +52,11 @@ impl<M: MetaApi> Replier<M> {
     pub fn lookup(&self, view: View, reply: ReplyEntry, place: &NameInDir, found: Option<pb::Attr>) {
         match found {
             Some(attr) if self.failed_lookups.is_deferred(attr.ino()) => view.entry_with(reply, attr, false),
-            Some(attr) if !self.vfs.attributes.validate_kernel_acls(&attr) => {
+            Some(attr) if !self.vfs.validate_kernel_acls(&attr) => {
                 view.of_name(&place.name).entry_with(reply, attr, false)
             }
             Some(dir) if dir.kind() == pb::FileKind::Directory => self.dir(view, reply, place, dir),
-            Some(file) if !self.vfs.attributes.may_cache_attr(&file) => {
-                view.of_name(&place.name).entry_with(reply, file, false)
-            }
+            Some(file) if !self.vfs.may_cache_attr(&file) => view.of_name(&place.name).entry_with(reply, file, false),
             found => view.of_name(&place.name).entry_or_none(reply, found),
         }
     }
@@ -67,13 +65,13 @@ impl<M: MetaApi> Replier<M> {
         // Each change of a directory changes its ctime.
         let is_current =
             |known: Option<pb::Attr>| known.is_some_and(|known| (known.ino, known.ctime) == (dir.ino, dir.ctime));
-        let is_name_leased = || is_current(self.vfs.meta.leased_attr(place.parent.get(), &place.name));
+        let is_name_leased = || is_current(self.vfs.meta().leased_attr(place.parent.get(), &place.name));
         let with_name = self.names.sending(self.thread, place.parent, Some(place.name.clone()));
         let with_name = with_name.filter(|sending| sending.add_dir(dir.ino()) && is_name_leased());
         let caches_name = with_name.is_some();
         let sending = with_name.or_else(|| {
             let sending = self.sending_attr(view, dir.ino());
-            sending.filter(|_| is_current(self.vfs.meta.leased_dir(dir.ino)) || is_name_leased())
+            sending.filter(|_| is_current(self.vfs.meta().leased_dir(dir.ino)) || is_name_leased())
         });
         let Some(sending) = sending else { return view.dir(reply, dir, false) };
         view.for_this_call().dir(reply, dir, caches_name);
@@ -86,13 +84,13 @@ impl<M: MetaApi> Replier<M> {
         ino: Ino,
         send: fn(View, R, pb::Attr),
     ) -> impl FnOnce(View, R, pb::Attr) + Send + use<M, R> {
-        self.vfs.attributes.kernel_dropped_acls(ino);
-        let was_leased = self.vfs.meta.has_lease(ino.get());
+        self.vfs.kernel_dropped_acls(ino);
+        let was_leased = self.vfs.meta().has_lease(ino.get());
         move |view, reply, attr| {
-            let may_cache = was_leased && !self.failed_lookups.is_deferred(ino) && !self.vfs.pages.awaits_read(&attr);
+            let may_cache = was_leased && !self.failed_lookups.is_deferred(ino) && !self.vfs.awaits_read(&attr);
             let sending = if may_cache { self.sending_attr(view, ino) } else { None };
             let view = view.of_attr(&self.vfs, &attr);
-            match sending.filter(|_| self.vfs.meta.has_lease(ino.get())) {
+            match sending.filter(|_| self.vfs.meta().has_lease(ino.get())) {
                 Some(sending) => {
                     send(view.for_this_call(), reply, attr);
                     sending.sent();
@@ -119,7 +117,7 @@ pub async fn open<M: MetaApi>(
 ) -> Result<Opened, ClientError> {
     let opened = vfs.open(cx, caller, ino, access).await?;
     if opened.is_read && names.has_listings() {
-        vfs.pages.drop_attr(ino);
+        vfs.drop_attr(ino);
     }
     Ok(opened)
 }
@@ -133,7 +131,7 @@ pub async fn getattr<M: MetaApi>(
 ) -> Result<pb::Attr, ClientError> {
     let mut attr = vfs.getattr_for_kernel(cx, caller, ino, fh.map(|fh| Fh(fh.0))).await?;
     if let Some(fh) = fh {
-        vfs.reader.note_size_request(Fh(fh.0), &mut attr);
+        vfs.note_size_request(Fh(fh.0), &mut attr);
     }
     Ok(attr)
 }
@@ -174,8 +172,8 @@ impl<M: MetaApi> Page<M> {
             pb::FileKind::Directory => sending.add_dir(item.ino),
             _ => sending.add_file(item.ino),
         });
-        let leased = if is_added { self.vfs.attributes.leased_attr(self.dir, item) } else { None };
-        let is_cached = leased.or(item.attr).is_some_and(|attr| self.vfs.attributes.validate_kernel_acls(&attr));
+        let leased = if is_added { self.vfs.leased_attr(self.dir, item) } else { None };
+        let is_cached = leased.or(item.attr).is_some_and(|attr| self.vfs.validate_kernel_acls(&attr));
         let is_full = self.view.add_plus(&mut self.reply, item, leased, is_cached);
         if !is_full && item.kind == pb::FileKind::Directory && leased.or(item.attr).is_some() {
             moved_dirs.record(&NameInDir { parent: self.dir, name: item.name.clone() }, item.ino);

@@ -79,7 +79,7 @@ impl FailedLookups {
             }
             Ok(_) | Err(ClientError::Refused(_)) => {}
             // A program that retries after EINTR gets EIO from the permission check of the directory.
-            Err(_) => vfs.pages.drop_attr(place.parent),
+            Err(_) => vfs.drop_attr(place.parent),
         }
         found
     }
@@ -105,7 +105,7 @@ impl FailedLookups {
             deferred.push_front(Refusal { thread: caller.pid, ino: attr.ino(), is_delivered: false });
         }
         // Replies to other threads may be on their way, with attributes that the kernel could cache.
-        vfs.pages.drop_attr(attr.ino());
+        vfs.drop_attr(attr.ino());
         Ok(attr)
     }
 

@@ -113,7 +113,7 @@ pub(super) async fn as_allowed<M: MetaApi, T, F: Future<Output = Result<T, Clien
     for ino in inos {
         let (owners, when_opened) = vfs.owners(ino).await?;
         if told(ino).or(when_opened) != Some(owners) {
-            vfs.pages.drop_attr(ino);
+            vfs.drop_attr(ino);
             return Err(refusal.into());
         }
     }

@@ -76,7 +76,7 @@ impl<M: MetaApi> Adapter<M> {
                     vfs.begin_walk(caller, fh, purpose.ok_or(FsErrno::Inval)?).await.map(|()| Vec::new())
                 }
                 control::IOCTL_WALK => Ok(vfs.continue_walk(fh, offset).await?.encode_length_delimited_to_vec()),
-                control::IOCTL_IN_GROUP => Ok(u64::from(vfs.data.reader.is_near_in_group()).to_le_bytes().to_vec()),
+                control::IOCTL_IN_GROUP => Ok(u64::from(vfs.data().is_near_in_group()).to_le_bytes().to_vec()),
                 control::IOCTL_REMOVE => {
                     let (count, is_done) =
                         match vfs.remove_tree(state.context(), caller, ino, name.ok_or(FsErrno::Inval)?).await {

@@ -113,21 +113,21 @@ impl<M: MetaApi> Adapter<M> {
         if visibility::hidden_by_proc().is_some() {
             idmap::remember_owners();
         }
-        if let Some(user) = vfs.options.token_user {
-            guests::begin(user, vfs.notes.clone());
+        if let Some(user) = vfs.options().token_user {
+            guests::begin(user, vfs.notes().clone());
         }
         // With --entry-cache, the kernel caches all names. With root_squash, each lookup checks permissions.
         let names = KernelNames::new(view.ttl.entry.is_zero() && view.ids.squash.is_none() && thread::are_visible());
-        vfs.meta.set_name_cache(Box::new(entries::Recalls {
+        vfs.meta().set_name_cache(Box::new(entries::Recalls {
             names: names::Recalls(names.clone()),
             vfs: Arc::downgrade(&vfs),
         }));
-        let permits = |are_sources| Permits::new(vfs.notes.clone(), are_sources, &Found::default());
+        let permits = |are_sources| Permits::new(vfs.notes().clone(), are_sources, &Found::default());
         Adapter {
             failed_lookups: Arc::new(FailedLookups::for_this_kernel()),
             permits: permits(false),
             sources: permits(true),
-            repeats: Arc::new(Repeats::new(vfs.notes.clone())),
+            repeats: Arc::new(Repeats::new(vfs.notes().clone())),
             gate: Arc::default(),
             interrupts: Interrupts::watched(),
             moved_dirs: Arc::default(),
@@ -147,8 +147,8 @@ impl<M: MetaApi> Adapter<M> {
     /// Goes on where an earlier process of the mount has ended.
     pub(crate) fn after(self, found: &Found, parcel: Option<&Found>) -> Self {
         guests::resume(found);
-        let permits = |are_sources| Permits::new(self.vfs.notes.clone(), are_sources, found);
-        let repeats = Arc::new(Repeats::after(self.vfs.notes.clone(), parcel));
+        let permits = |are_sources| Permits::new(self.vfs.notes().clone(), are_sources, found);
+        let repeats = Arc::new(Repeats::after(self.vfs.notes().clone(), parcel));
         Adapter { permits: permits(false), sources: permits(true), repeats, ..self }
     }
 

@@ -77,9 +77,9 @@ impl MovedDirs {
 }
 
 async fn drop_old_name<M: MetaApi>(vfs: &Vfs<M>, thread: u32, old: &NameInDir) {
-    let Some(kernel) = vfs.pages.kernel() else { return };
+    let Some(kernel) = vfs.kernel() else { return };
     // Any other call moves the name, together with what is mounted below it.
-    let call = timeout(TIMEOUT, vfs.pages.callers().system_call(thread)).await.ok().flatten();
+    let call = timeout(TIMEOUT, vfs.callers().system_call(thread)).await.ok().flatten();
     if call.is_some_and(|call| call != SystemCall::Rename) {
         return;
     }

@@ -85,11 +85,7 @@ impl View {
 
     /// For a reply that has only these attributes.
     pub(super) fn of_attr<M: MetaApi>(self, vfs: &Vfs<M>, attr: &pb::Attr) -> View {
-        let attr = if self.ttl.attr.is_zero() || !vfs.attributes.may_cache_attr(attr) {
-            Duration::ZERO
-        } else {
-            self.ttl.attr
-        };
+        let attr = if self.ttl.attr.is_zero() || !vfs.may_cache_attr(attr) { Duration::ZERO } else { self.ttl.attr };
         View { ttl: CacheTtl { attr, ..self.ttl }, ..self }
     }
 

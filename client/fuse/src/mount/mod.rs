@@ -101,7 +101,7 @@ pub fn mount<M: MetaApi>(
     }
     let device = table::find(&table::read()?, &config.dir).map(|entry| entry.device);
     let connection = hand_over::connection(handshake, device.unwrap_or_default());
-    vfs.notes.put(kinds::ONLY, &connection);
+    vfs.notes().put(kinds::ONLY, &connection);
     serve(vfs, config, session, threads, connection, ended, |_| Ok(())).map_err(failed)
 }
 

@@ -257,7 +257,7 @@ impl Member {
     async fn work(&self, caller: &Caller, Request { verb, name, shown }: &Request) -> Result<Bytes, Status> {
         self.check(caller, if self.offer.serves_any_grant { GroupRight::Directory } else { GroupRight::Read }).await?;
         if let (Some(shown), Verb::Get | Verb::GetRange(_) | Verb::Warm) = (shown, verb) {
-            self.data.fetcher.learn_origin(name.slice_id, *shown).await.map_err(|_| Status::No)?;
+            self.data.learn_origin(name.slice_id, *shown).await.map_err(|_| Status::No)?;
         }
         let is_done = match verb {
             Verb::Get => return self.shelf.get(*name, None).await,

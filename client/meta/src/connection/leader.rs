@@ -394,6 +394,7 @@ async fn ask(link: &Arc<Link>, way: Way, addr: &str) -> Result<(pb::Welcome, Att
     if let Some(bearer) = &link.bearer {
         // A proxy does not know the others.
         welcome.members.clone_from(&bearer.proxies);
+        welcome.level = version::level_behind_proxy(&welcome);
     }
     link.nodes.admit(addr, &welcome)?;
     link.core.lock().slow_disks.note(welcome.quorum_sync_ms, std::time::Instant::now());

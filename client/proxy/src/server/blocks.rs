@@ -156,7 +156,7 @@ impl Blocks {
     async fn read_shown(&self, session: u64, placement: Placement, range: Range<u64>) -> Result<Vec<Bytes>, Status> {
         let range = placement.in_file(&range).ok_or_else(not_shown)?;
         let pieces = self.proxy.shown.pieces(&self.holder, session, placement, &range).await?.ok_or_else(not_shown)?;
-        match self.proxy.data.fetcher.read_pieces(Ino::new(placement.ino), pieces, range).await {
+        match self.proxy.data.read_pieces(Ino::new(placement.ino), pieces, range).await {
             Ok(bytes) => Ok(bytes),
             // The file may have changed since. The client asks for its pieces again.
             Err(error @ ClientError::Damaged(_)) => {

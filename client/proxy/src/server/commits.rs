@@ -90,7 +90,7 @@ impl Unanswered {
         let steps_done = pb::AheadReply::decode(reply.clone()).map_or(0, |reply| reply.done);
         for addition in additions.iter().filter(|addition| addition.step.is_none_or(|step| step < steps_done)) {
             proxy.payers.lock().insert(addition.ino, holder.uploads.clone());
-            proxy.data.compactor.compact_for_other(Ino::new(addition.ino), addition.slices);
+            proxy.data.compact_for_other(Ino::new(addition.ino), addition.slices);
         }
     }
 }

@@ -59,7 +59,7 @@ impl Proxy {
         let transfer_bytes = holdfast_common::memory::fitted(TRANSFER_BYTES_MAX);
         let payers = Arc::<Payers>::default();
         let known = payers.clone();
-        data.compactor.limit_compaction(Box::new(move |ino, bytes| {
+        data.limit_compaction(Box::new(move |ino, bytes| {
             known.lock().get(&ino.get()).is_none_or(|payer| payer.lock().compact(bytes, Instant::now()))
         }));
         Arc::new(Proxy {

@@ -139,6 +139,7 @@ impl Relay {
         let (welcome, Upstream { leader, requests, answers }) = opened.map_err(ended)??;
         // The client must not learn of addresses that it would try.
         let welcome = pb::Welcome { leader: String::new(), members: Vec::new(), ..welcome };
+        let welcome = pb::Welcome { proxy_level: holdfast_proto::version::levels().newest, ..welcome };
         outbound.send(Ok(pb::ServerFrame { welcome: Some(welcome), ..Default::default() })).await.map_err(ended)?;
         let unanswered = Unanswered::default();
         let mut newest = self.proxy.meta.leader();

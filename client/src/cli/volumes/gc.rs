@@ -16,7 +16,7 @@ Lists all objects of the volume and reads all its slices. A large volume is sort
 Clients may write meanwhile. Without --delete and --adopt, nothing is changed. The output has these kinds of objects:
 
   pending         of removed files; mounts delete them by themselves
-  not committed   uploads in progress, or of a client that died less than a minute ago
+  not committed   uploads in progress, or of a client whose session timed out less than a week ago
   for backups     of an older state, before the volume was restored; kept until those backups are gone
   of others       after a load, and for a week after a restore: another cluster may need them; kept until --adopt
   leaked          needed by nothing; --delete deletes them
@@ -90,7 +90,7 @@ fn text(report: &Report, delete: bool) -> String {
     let mut lines = vec![
         row("objects", report.all),
         row("pending: of removed files", report.pending),
-        row("not committed, of live sessions", report.uncommitted),
+        row("not committed: clients may still do that", report.uncommitted),
         row("for backups from before a restore", report.for_backups),
         row("leaked", report.leaked),
     ];

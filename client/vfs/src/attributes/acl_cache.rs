@@ -108,7 +108,7 @@ impl<M: MetaApi> Attributes<M> {
         }
         let version = Version::of(attr);
         // Uncommitted writes show a ctime of the local clock, which may hide a change in the cluster.
-        if version != Version::NoAcl && self.data.files.dirty_size(attr.ino()).is_some() {
+        if version != Version::NoAcl && self.data.dirty_size(attr.ino()).is_some() {
             return false;
         }
         let mut cache = self.acl_cache.lock();

@@ -72,13 +72,13 @@ impl<M: MetaApi> Attributes<M> {
                 return Ok(attr);
             }
             drop(quiet.take());
-            quiet = self.data.flusher.quiet(ino).await;
+            quiet = self.data.quiet(ino).await;
         }
     }
 
     /// The same for the answer to a change. Times that wait for data go on waiting: the kernel asks again for a stat.
     pub(crate) async fn attr_after_change(&self, caller: &Caller, ino: Ino) -> Result<pb::Attr, ClientError> {
-        if self.data.files.has_times(ino) {
+        if self.data.has_times(ino) {
             let answer = self.meta.query(&caller.creds(), pb::GetattrQuery { ino: ino.get() }).await?;
             if let Some(attr) = self.received(attr_of(answer.reply)?, true) {
                 return Ok(attr);
@@ -151,8 +151,8 @@ impl<M: MetaApi> Attributes<M> {
         let mut mtime_is_set = false;
         let is_file = attr.kind() == FileKind::Regular;
         if is_file {
-            self.data.files.observe(&attr);
-            mtime_is_set = self.data.files.show_times(&mut attr);
+            self.data.observe(&attr);
+            mtime_is_set = self.data.show_times(&mut attr);
         }
         self.inodes.received(&mut attr, Instant::now());
         // A mapping may have filled a hole, and only the kernel knows. Programs that see holes do not read them.
@@ -163,12 +163,12 @@ impl<M: MetaApi> Attributes<M> {
             return Some(attr);
         }
         // Dirty data is looked at first, the version second: a commit removes the one and brings the other in one step.
-        match self.data.files.show_uncommitted(&mut attr, mtime_is_set, is_quiet) {
+        match self.data.show_uncommitted(&mut attr, mtime_is_set, is_quiet) {
             Shown::Uncommitted => return Some(attr),
             Shown::Unsure => return None,
             Shown::Committed => {}
         }
-        let is_stale = self.data.files.version(attr.ino()).is_some_and(|known| known > attr.data_version)
+        let is_stale = self.data.version(attr.ino()).is_some_and(|known| known > attr.data_version)
             || self.inodes.is_stale(attr.ino(), attr.data_version);
         (!is_stale).then_some(attr)
     }
@@ -176,10 +176,10 @@ impl<M: MetaApi> Attributes<M> {
     /// This mount has changed an inode, and these are its new attributes.
     pub(crate) fn changed_here(&self, attr: &mut pb::Attr) {
         self.hide_trash(attr);
-        self.data.files.observe(attr);
-        let mtime_is_set = self.data.files.show_times(attr);
+        self.data.observe(attr);
+        let mtime_is_set = self.data.show_times(attr);
         self.inodes.changed_here(attr, Instant::now());
-        self.data.files.show_uncommitted(attr, mtime_is_set, true);
+        self.data.show_uncommitted(attr, mtime_is_set, true);
     }
 }
 

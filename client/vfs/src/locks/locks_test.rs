@@ -57,7 +57,7 @@ async fn written_under_lock(meta: &Arc<FakeMeta>, kind: LockKind) -> (Arc<Vfs<Fa
     vfs.set_lock(CX, Caller::ROOT, lock, false).await.expect("locks");
     let data = Bytes::from_static(b"data").into();
     vfs.write(CX, Transfer::at(fh, 0), WriteMode::default(), data, None).await.expect("writes");
-    assert_eq!(vfs.data.files.dirty_size(INO), Some(4));
+    assert_eq!(vfs.data.dirty_size(INO), Some(4));
     meta.take_calls();
     (vfs, lock)
 }
@@ -123,7 +123,7 @@ async fn data_that_the_cluster_refuses_does_not_outlive_its_write_lock() {
     end(&vfs, lock, Ending::Unlock).await.expect_err("reports the loss");
 
     assert_eq!(sent(&meta), ["commit", "release"]);
-    assert_eq!(vfs.data.files.dirty_size(INO), None);
+    assert_eq!(vfs.data.dirty_size(INO), None);
 }
 
 #[tokio::test]
@@ -137,7 +137,7 @@ async fn a_new_holder_knows_what_was_committed_since_its_open() {
             other => answer(other),
         });
         let (vfs, fh) = opened(&meta).await;
-        let known = || vfs.data.files.known(INO).map(|(versions, size)| (*versions.end(), size));
+        let known = || vfs.data.known(INO).map(|(versions, size)| (*versions.end(), size));
         assert_eq!(known(), Some((1, 0)));
 
         vfs.set_lock(CX, Caller::ROOT, write_lock(fh, LockKind::Range), false).await.expect("locks");

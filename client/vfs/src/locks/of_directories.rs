@@ -49,7 +49,7 @@ impl<M: MetaApi> Locks<M> {
     /// The mount does not know which files a directory's lock guards.
     pub(super) async fn save_for_next_holder(&self, ino: Ino) {
         if self.table.strongest_released(ino, Trigger::Close(CLOSE)) == Some(Mode::Exclusive) {
-            let _ = Box::pin(self.data.flusher.flush(Scope::AllOrLate)).await;
+            let _ = Box::pin(self.data.flush_scope(Scope::AllOrLate)).await;
         }
     }
 

@@ -124,7 +124,7 @@ impl<M: MetaApi> MappingGuard<M> {
         if !self.is_set_up(handle).await? {
             return Ok(());
         }
-        self.data.flusher.flush(Scope::File(handle.ino)).await?;
+        self.data.flush_scope(Scope::File(handle.ino)).await?;
         let Some(data_ino) = self.take_role(fh, handle, file, role).await? else { return Ok(()) };
         // LMDB resizes the data file only for MDB_WRITEMAP, and the mount sees no store into that mapping.
         let resized = self.table.resized.lock().remove(&data_ino);
@@ -133,7 +133,7 @@ impl<M: MetaApi> MappingGuard<M> {
             self.exclude_lmdb_readers(cx, handle.ino).await?;
         }
         // The header of a new database.
-        self.data.flusher.flush(Scope::File(data_ino)).await
+        self.data.flush_scope(Scope::File(data_ino)).await
     }
 
     /// If only other mounts are attached, tells the process that it is the first. So it sets up this mount's copy of
@@ -240,7 +240,7 @@ impl<M: MetaApi> MappingGuard<M> {
     }
 
     async fn is_set_up(&self, handle: &FileHandle) -> Result<bool, ClientError> {
-        Ok(self.data.reader.read(&handle.file, 0, MAGIC.len() as u32).await?.concat() == MAGIC)
+        Ok(self.data.read(&handle.file, 0, MAGIC.len() as u32).await?.concat() == MAGIC)
     }
 
     /// Returns the inode of the data file, if there is one.
@@ -349,8 +349,7 @@ impl<M: MetaApi> MappingGuard<M> {
             return Err(FsErrno::FBig.into());
         }
         let is_copied = self.table.private.lock().contains_key(&handle.ino);
-        let stored =
-            if is_copied { Vec::new() } else { self.data.reader.read(&handle.file, 0, size as u32).await?.concat() };
+        let stored = if is_copied { Vec::new() } else { self.data.read(&handle.file, 0, size as u32).await?.concat() };
         data.with(|bytes| self.table.change_private(handle.ino, stored, at as usize, bytes));
         Ok(true)
     }

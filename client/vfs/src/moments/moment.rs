@@ -280,7 +280,7 @@ impl<M: MetaApi> Moment<M> {
     /// Where the first data of a `readable` file is, from an offset on.
     pub async fn next_data(&self, file: &pb::Attr, from: u64) -> Result<Option<u64>, ClientError> {
         let opened = self.data.open(file);
-        let found = self.data.fetcher.seek(&opened, from, Seek::Data).await;
+        let found = self.data.seek(&opened, from, Seek::Data).await;
         self.data.release(opened).await;
         match found {
             Err(ClientError::Refused(FsErrno::NxIo)) => Ok(None),
@@ -298,7 +298,7 @@ impl<M: MetaApi> Moment<M> {
     pub async fn read(&self, file: &pb::Attr, range: Range<u64>) -> Result<Bytes, ClientError> {
         let len = range.end - range.start;
         let opened = self.data.open(file);
-        let read = self.data.reader.read(&opened, range.start, len as u32).await;
+        let read = self.data.read(&opened, range.start, len as u32).await;
         self.data.release(opened).await;
         let bytes = Bytes::from(read?.concat());
         if bytes.len() as u64 == len { Ok(bytes) } else { Err(ClientError::Damaged("a past file is too short".into())) }

@@ -113,7 +113,7 @@ impl<M: MetaApi> Present<M> {
             if let Some(reach) = cached {
                 break reach;
             }
-            if unknown.len() > MOVE_DEPTH_MAX as usize {
+            if unknown.len() > MOVE_DEPTH_MAX {
                 return Ok(Reach::Forbidden);
             }
             // The directory was removed between two of these queries.

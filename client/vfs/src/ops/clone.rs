@@ -34,7 +34,7 @@ impl<M: MetaApi> Vfs<M> {
         if id == 0 {
             Box::pin(self.pack_for_clone()).await;
             // The stage would not know that the copies need its blocks.
-            self.data.uploader.drain_stage(Some(Ino::new(op.ino))).await?;
+            self.data.drain_stage(Some(Ino::new(op.ino))).await?;
             Box::pin(self.refuse_masked_source(&caller, Ino::new(op.ino))).await?;
         }
         let (creds, parent, name) = (caller.creds_with_groups(), op.parent, wire_name(op.name.clone())?);
@@ -78,7 +78,7 @@ impl<M: MetaApi> Vfs<M> {
         if self.options.jobs != Jobs::All {
             return;
         }
-        let packed = tokio::time::timeout(PACK_TIMEOUT, self.data.compactor.pack_for_clone()).await;
+        let packed = tokio::time::timeout(PACK_TIMEOUT, self.data.pack_for_clone()).await;
         if !matches!(packed, Ok(Ok(()))) {
             tracing::debug!(?packed, "inline data is not packed, so the clone copies it");
         }

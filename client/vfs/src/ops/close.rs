@@ -1,6 +1,6 @@
 //! close(2) of a descriptor. It returns when all data written to the file is durable and committed, or fails. Data that
-//! it cannot save stays (client/data/src/files/late.rs), unless the rules refuse it or a library ends its write lock.
-//! The data of a file that no other client can read stays in memory (writer/unshared.rs).
+//! it cannot save stays (client/data/src/file_state/late.rs), unless the rules refuse it or a library ends its write
+//! lock. The data of a file that no other client can read stays in memory (writer/unshared.rs).
 
 use crate::inodes::file_locks::Close;
 use crate::{Fh, LockOwner, Vfs};
@@ -21,7 +21,7 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(());
         }
         self.writer.hear_losses();
-        self.data.flusher.flush_handle(&handle.file, Unsaved::StaysAtSync).await?;
+        self.data.flush_handle(&handle.file, Unsaved::StaysAtSync).await?;
         self.writer.note_saved(handle.ino);
         Ok(())
     }
@@ -43,11 +43,11 @@ impl<M: MetaApi> Vfs<M> {
         let owner = if self.abandoned.is_closing(ino, owner) { LockOwner::NONE } else { owner };
         let ends_write_lock = self.locks.ending_lock(ino, Close::Descriptor { owner }) == Some(Mode::Exclusive);
         let lives = self.writer.lives();
-        let exit_matters = ends_write_lock || self.data.files.dirty_size(ino).is_some();
+        let exit_matters = ends_write_lock || self.data.dirty_size(ino).is_some();
         let exiting = (exit_matters && lives.is_exiting(thread)).then(|| lives.process_of(thread));
         // Before the commit is sent, so that it has a condition, and the process need not wait for its answer.
         if let Some(process) = exiting.filter(|_| lives.is_killed(thread)) {
-            self.data.files.writer_died(process, Instant::now());
+            self.data.writer_died(process, Instant::now());
         }
         Closing { fh: fh.0, owner: owner.get(), exiting: exiting.filter(|_| ends_write_lock) }
     }
@@ -68,7 +68,7 @@ impl<M: MetaApi> Vfs<M> {
             // While the lock is still on record, so that it is reclaimed if the session is lost meanwhile.
             Box::pin(self.writer.save_data_before_close(exiting)).await;
             // The next flush reports a failure.
-            let _ = Box::pin(self.data.flusher.flush(Scope::File(handle.ino))).await;
+            let _ = Box::pin(self.data.flush_scope(Scope::File(handle.ino))).await;
         }
         let release = self.locks.begin_release(handle.ino, Close::Descriptor { owner });
         let mut flushed = self.writer.flush_for_release(&handle, release.strongest, Unsaved::GoesIfOwn).await;
@@ -77,7 +77,7 @@ impl<M: MetaApi> Vfs<M> {
             self.pages.update(handle.ino, |pages| pages.has_direct_writer = false);
             flushed = handle.file.check_times().and(flushed);
             if flushed.is_ok() {
-                flushed = self.data.flusher.secure_staged(&handle.file).await;
+                flushed = self.data.secure_staged(&handle.file).await;
             }
         }
         self.locks.finish_release(release).await;

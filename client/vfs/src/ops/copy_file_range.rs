@@ -36,10 +36,10 @@ impl<M: MetaApi> Vfs<M> {
         let _resizing = self.pages.resizing(target.ino).await;
         let _unrecorded = self.pages.forgetting_pages(target.ino, replaced);
         // The server knows only committed data. And earlier writes to the target must not hide the copy.
-        self.data.flusher.flush(Scope::File(source.ino)).await?;
-        self.data.flusher.flush(Scope::File(target.ino)).await?;
+        self.data.flush_scope(Scope::File(source.ino)).await?;
+        self.data.flush_scope(Scope::File(target.ino)).await?;
         // The stage would not know that the target needs these blocks. After EXDEV, the kernel reads and writes.
-        if self.data.uploader.has_staged(source.ino) {
+        if self.data.has_staged(source.ino) {
             return Err(FsErrno::XDev.into());
         }
         let mut done = 0;
@@ -62,7 +62,7 @@ impl<M: MetaApi> Vfs<M> {
             }
         }
         // The kernel drops the pages of the copy, and clears none.
-        self.data.files.changed_by_request(target.ino, 0..0);
+        self.data.changed_by_request(target.ino, 0..0);
         if target.syncs {
             self.sync_change(cx, to.fh, &target).await?;
         }

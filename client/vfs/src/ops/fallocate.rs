@@ -33,23 +33,23 @@ impl<M: MetaApi> Vfs<M> {
         let erased = (mode & !KEEP_SIZE != 0).then_some(offset..end);
         let _resizing = self.pages.resizing(handle.ino).await;
         let _unrecorded = self.pages.forgetting_pages(handle.ino, offset..end);
-        let overtakes = self.data.writer.may_overtake(handle.ino, erased.clone(), mode & KEEP_SIZE == 0);
+        let overtakes = self.data.may_overtake(handle.ino, erased.clone(), mode & KEEP_SIZE == 0);
         let op = pb::FallocateOp { ino: handle.ino.get(), offset, len, mode };
         if !overtakes {
             // Earlier writes are committed first. A later commit would fill a punched hole again.
             let cut = match mode {
-                PUNCH_HOLE => self.data.flusher.begin_cut(handle.ino, offset..end).await?,
-                _ => self.data.flusher.flush(Scope::File(handle.ino)).await.map(|()| None)?,
+                PUNCH_HOLE => self.data.begin_cut(handle.ino, offset..end).await?,
+                _ => self.data.flush_scope(Scope::File(handle.ino)).await.map(|()| None)?,
             };
             self.send_fallocate(cx, &caller, op).await?;
-            self.data.flusher.cut(cut).await;
+            self.data.cut(cut).await;
         } else if !self.leave_to_commit(cx, &caller, op).await? {
             if mode == PUNCH_HOLE {
-                self.data.compactor.compact_after_cut(handle.ino, offset..end);
+                self.data.compact_after_cut(handle.ino, offset..end);
             }
             self.send_fallocate(cx, &caller, op).await?;
         }
-        self.data.files.changed_by_request(handle.ino, erased.unwrap_or_default());
+        self.data.changed_by_request(handle.ino, erased.unwrap_or_default());
         if handle.syncs {
             self.sync_change(cx, fh, &handle).await?;
         }
@@ -87,13 +87,13 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(false);
         }
         Ok(match op.mode {
-            ALLOCATE => self.data.files.touch_with_commit(ino, op.offset + op.len),
-            KEEP_SIZE => self.data.files.touch_with_commit(ino, 0),
+            ALLOCATE => self.data.touch_with_commit(ino, op.offset + op.len),
+            KEEP_SIZE => self.data.touch_with_commit(ino, 0),
             PUNCH_HOLE => {
                 // Another client may have written there. Mostly a lease answers.
                 let committed =
                     attr_of(self.meta.query(&caller.creds(), pb::GetattrQuery { ino: ino.get() }).await?.reply)?;
-                committed.size <= op.offset && self.data.files.touch_with_commit(ino, 0)
+                committed.size <= op.offset && self.data.touch_with_commit(ino, 0)
             }
             _ => false,
         })

@@ -35,7 +35,7 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(());
         }
         // What was written before must not be refused.
-        self.data.flusher.flush(Scope::File(ino)).await?;
+        self.data.flush_scope(Scope::File(ino)).await?;
         let privilege = if marks ^ old == mark::NO_TRASH { FOWNER } else { LINUX_IMMUTABLE };
         let creds = self.permissions.creds_over(&caller, ino, privilege).await;
         let among = |marks: u32| {

@@ -38,9 +38,9 @@ impl<M: MetaApi> Vfs<M> {
     async fn make_durable(&self, cx: RequestContext<'_>, fh: Fh, handle: &FileHandle) -> Result<bool, ClientError> {
         self.writer.hear_losses();
         let flushed = match handle.writable {
-            true => self.data.flusher.flush_handle(&handle.file, Unsaved::StaysAtSync).await,
+            true => self.data.flush_handle(&handle.file, Unsaved::StaysAtSync).await,
             // It counts for the file, whoever has written: sync(1) opens it only for reading.
-            false => self.data.flusher.flush(Scope::File(handle.ino)).await.map(|()| None),
+            false => self.data.flush_scope(Scope::File(handle.ino)).await.map(|()| None),
         };
         let unsynced = self.writer.take_unsynced(cx, handle.ino);
         let committed = flushed?;
@@ -48,7 +48,7 @@ impl<M: MetaApi> Vfs<M> {
         self.meta.barrier().await?;
         // Steps may have been lost just before the barrier.
         self.writer.take_unsynced(cx, handle.ino)?;
-        self.data.uploader.drain_stage(Some(handle.ino)).await?;
+        self.data.drain_stage(Some(handle.ino)).await?;
         self.fence.session_after_reclaim().await?;
         self.fence.check_locks_of(handle.ino, fh)?;
         Ok(committed.is_some())
@@ -70,7 +70,7 @@ impl<M: MetaApi> Vfs<M> {
         reported_earlier(cx)?;
         let dir = self.files.dir(fh)?;
         self.directory_locks.note_use(fh);
-        let ended = self.meta.barrier().await.and(self.data.uploader.drain_stage(Some(dir.ino)).await);
+        let ended = self.meta.barrier().await.and(self.data.drain_stage(Some(dir.ino)).await);
         let (ended, losses) = (ended.and(self.writer.take_unsynced(cx, dir.ino)), self.meta.losses());
         if dir.losses.swap(losses, Ordering::AcqRel) == losses {
             return ended;

@@ -26,9 +26,9 @@ impl<M: MetaApi> Vfs<M> {
         let handle = fh.map(|fh| self.files.file(fh));
         let is_writer = matches!(&handle, Some(Ok(handle)) if handle.writable);
         // A follower asks for the size before it reads appended bytes from the kernel's pages.
-        if !is_writer && self.data.files.has_waiting_appends(ino) && self.has_paged_follower(ino) {
+        if !is_writer && self.data.has_waiting_appends(ino) && self.has_paged_follower(ino) {
             // The writer gets the error from its own flush.
-            let _ = Box::pin(self.data.flusher.flush(Scope::File(ino))).await;
+            let _ = Box::pin(self.data.flush_scope(Scope::File(ino))).await;
         }
         let request = match handle {
             Some(Ok(handle)) if handle.bypasses_pages => AttrRequest::Seek(cx.id()),

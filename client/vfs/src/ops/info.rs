@@ -44,7 +44,7 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(kept);
         }
         let attr = self.attributes.fresh_attr(&caller, handle.ino).await?;
-        self.data.fetcher.forget_slices(handle.ino);
+        self.data.forget_slices(handle.ino);
         let Slices { count, told, imported } = self.slices(&caller, &attr).await?;
         let slices: Vec<_> = told.iter().map(|slice| self.slice_report(slice)).collect();
         let mut report = report(&attr, count, &slices);
@@ -64,7 +64,7 @@ impl<M: MetaApi> Vfs<M> {
         if !handle.writable {
             return Err(FsErrno::BadF.into());
         }
-        self.data.compactor.compact(handle.ino, from).await
+        self.data.compact(handle.ino, from).await
     }
 
     /// How much of a part of an open file is in the caches of this machine.
@@ -72,7 +72,7 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EBADF. EIO: the cluster does not answer.
     pub async fn near(&self, fh: Fh, from: u64, aim: Aim) -> Result<Near, ClientError> {
-        self.data.reader.near(&self.files.file(fh)?.file, from, aim).await
+        self.data.near(&self.files.file(fh)?.file, from, aim).await
     }
 
     /// Frees some objects that files share, and of which little is left. Returns whether there may be more.
@@ -83,7 +83,7 @@ impl<M: MetaApi> Vfs<M> {
         if caller.uid != 0 {
             return Err(FsErrno::Perm.into());
         }
-        self.data.compactor.compact_volume().await
+        self.data.compact_volume().await
     }
 
     /// Counts the slices of the file, and returns the first ones. The file of a database has tens of thousands.
@@ -96,7 +96,7 @@ impl<M: MetaApi> Vfs<M> {
                 return Err(ClientError::Protocol(format!("no slices of inode {} from {from} on", attr.ino)));
             }
             from = reply.end;
-            self.data.fetcher.reach_sources(attr.ino(), &reply.slices).await?;
+            self.data.reach_sources(attr.ino(), &reply.slices).await?;
             for (origin, len) in reply.slices.iter().filter_map(|slice| Some((slice.origin.as_ref()?, slice.len))) {
                 *found.imported.entry(self.source_of(origin)).or_default() += u64::from(len);
             }
@@ -107,11 +107,11 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     fn source_of(&self, origin: &pb::Origin) -> String {
-        self.data.fetcher.source_url(origin.source).unwrap_or_else(|| format!("unknown source {:016x}", origin.source))
+        self.data.source_url(origin.source).unwrap_or_else(|| format!("unknown source {:016x}", origin.source))
     }
 
     fn slice_report(&self, slice: &pb::Piece) -> serde_json::Value {
-        let Some(origin) = &slice.origin else { return slice_report(slice, &self.data.fetcher.object_keys(slice)) };
+        let Some(origin) = &slice.origin else { return slice_report(slice, &self.data.object_keys(slice)) };
         let mut report = slice_report(slice, &[]);
         report["imported"] = json!({
             "source": self.source_of(origin),

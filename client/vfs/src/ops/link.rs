@@ -35,12 +35,12 @@ impl<M: MetaApi> Vfs<M> {
         self.permissions.admit_link(&caller, ino).await?;
         self.permissions.admit(&caller, new_parent, W_OK | X_OK).await?;
         let from_trash = self.attributes.is_named_by_trash(ino);
-        let is_in_use = self.inodes.is_open(ino) || self.data.files.dirty_size(ino).is_some();
+        let is_in_use = self.inodes.is_open(ino) || self.data.dirty_size(ino).is_some();
         let is_first = is_in_use && self.is_unnamed(&caller, ino).await?;
         if is_first {
-            self.data.flusher.set_sharing(ino, Sharing::Shared);
+            self.data.set_sharing(ino, Sharing::Shared);
             // The name leads to all that was written before.
-            self.data.flusher.flush(Scope::File(ino)).await?;
+            self.data.flush_scope(Scope::File(ino)).await?;
         }
         let op =
             pb::LinkOp { ino: ino.get(), new_parent: new_parent.get(), new_name: wire_name(new_name)?, from_trash };

@@ -30,9 +30,9 @@ impl<M: MetaApi> Vfs<M> {
                 Err(ClientError::Refused(FsErrno::NxIo)) => handle.file.size(),
                 data => data?,
             };
-            let before = self.data.files.version(ino);
+            let before = self.data.version(ino);
             self.pages.write_back_mapped(ino, &(start..end)).await;
-            if self.data.files.dirty_size(ino).is_none() && self.data.files.version(ino) == before {
+            if self.data.dirty_size(ino).is_none() && self.data.version(ino) == before {
                 break;
             }
             let again = self.seek_committed(&caller, &handle.file, start, seek).await;
@@ -52,10 +52,10 @@ impl<M: MetaApi> Vfs<M> {
         offset: u64,
         seek: Seek,
     ) -> Result<u64, ClientError> {
-        self.data.flusher.flush(Scope::File(file.ino)).await?;
+        self.data.flush_scope(Scope::File(file.ino)).await?;
         // Another client may have changed the file. Mostly a lease answers.
         let answer = self.meta.query(&caller.creds(), pb::GetattrQuery { ino: file.ino.get() }).await?;
-        self.data.files.observe(&attr_of(answer.reply)?);
-        self.data.fetcher.seek(file, offset, seek).await
+        self.data.observe(&attr_of(answer.reply)?);
+        self.data.seek(file, offset, seek).await
     }
 }

@@ -25,6 +25,7 @@ mod mkdir;
 mod mknod;
 mod open;
 mod own_quotas;
+mod parts;
 mod read;
 mod readdir;
 mod readlink;

@@ -68,7 +68,7 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(opened);
         }
         // Appends that wait here get their place behind what others have committed.
-        if self.pages.is_ahead(ino) || self.data.files.is_displaced(ino) {
+        if self.pages.is_ahead(ino) || self.data.is_displaced(ino) {
             let seen = Box::pin(self.attributes.catch_up(ino, None)).await;
             if seen.is_err() {
                 Box::pin(self.release(opened.fh)).await?;
@@ -112,7 +112,7 @@ impl<M: MetaApi> Vfs<M> {
         access: Access,
         is_new: bool,
     ) -> Opened {
-        self.data.files.observe(attr);
+        self.data.observe(attr);
         let opened =
             self.files.opened_earlier(cx, attr).unwrap_or_else(|| self.new_handle(cx, thread, attr, access, is_new));
         if access.reads && access.writes {
@@ -124,7 +124,7 @@ impl<M: MetaApi> Vfs<M> {
     fn new_handle(&self, cx: RequestContext<'_>, thread: u32, attr: &pb::Attr, access: Access, is_new: bool) -> Opened {
         let file = self.data.open(attr);
         if access.reads && access.writes && self.pages.kernel().is_some() {
-            self.data.flusher.allow_mappings(&file);
+            self.data.allow_mappings(&file);
         }
         let keep_cache = self.pages.open(attr.ino(), true);
         self.pages.update(attr.ino(), |pages| {

@@ -19,7 +19,7 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EBADF.
     pub fn known_version(&self, fh: Fh) -> Result<Option<u64>, ClientError> {
-        Ok(self.data.files.version(self.files.file(fh)?.ino))
+        Ok(self.data.version(self.files.file(fh)?.ino))
     }
 
     /// Returns pieces as they lie in the cache, together shorter than `len` only at the end of the file. `keeps_atime`:

@@ -16,7 +16,7 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(());
         }
         let handle = self.files.file(fh)?;
-        self.data.files.last_descriptor_closed(&handle.file);
+        self.data.last_descriptor_closed(&handle.file);
         self.locks.discard_fenced_at_release(handle.ino, fh).await;
         if self.locks.ending_lock(handle.ino, Close::Last(fh)).is_some() {
             Box::pin(self.writer.save_data_before_close(None)).await;

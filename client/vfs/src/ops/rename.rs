@@ -77,7 +77,7 @@ impl<M: MetaApi> Vfs<M> {
     /// A file whose data only this machine has must not replace another one. Other machines would see an empty file,
     /// and a failure of this one would take both versions.
     async fn save_replacement(&self, caller: Caller, from: &NameInDir, to: &NameInDir) -> Result<(), ClientError> {
-        if !self.data.files.has_unsaved() && self.data.uploader.busy_stage().is_none() {
+        if !self.data.has_unsaved() && self.data.busy_stage().is_none() {
             return Ok(());
         }
         let find = async |place: &NameInDir| {
@@ -88,13 +88,13 @@ impl<M: MetaApi> Vfs<M> {
                 found => found.map(|answer| answer.reply.attr.map(|attr| attr.ino())),
             }
         };
-        let is_unsaved = |ino: &Ino| self.data.files.dirty_size(*ino).is_some() || self.data.uploader.has_staged(*ino);
+        let is_unsaved = |ino: &Ino| self.data.dirty_size(*ino).is_some() || self.data.has_staged(*ino);
         if let Some(ino) = find(from).await?.filter(is_unsaved)
             && find(to).await?.is_some()
         {
-            Box::pin(self.data.flusher.flush(Scope::File(ino))).await?;
-            if self.data.uploader.has_staged(ino) {
-                self.data.uploader.drain_stage(Some(ino)).await?;
+            Box::pin(self.data.flush_scope(Scope::File(ino))).await?;
+            if self.data.has_staged(ino) {
+                self.data.drain_stage(Some(ino)).await?;
             }
         }
         Ok(())

@@ -34,7 +34,7 @@ impl<M: MetaApi> Vfs<M> {
         }
         if name == CAPABILITY {
             // The commit of earlier writes would remove the capabilities again.
-            self.data.flusher.flush(Scope::File(ino)).await?;
+            self.data.flush_scope(Scope::File(ino)).await?;
         }
         // With groups: an ACL clears set-group-ID if the caller is not in the file's group.
         let mut creds = self.permissions.creds_over(&caller, ino, FOWNER).await;

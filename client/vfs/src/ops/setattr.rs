@@ -146,22 +146,22 @@ impl<M: MetaApi> Vfs<M> {
         }
         let (creds, op) = (self.permissions.creds_over(&caller, ino, set.privileges()).await, set.into_op(ino));
         // Earlier times must not arrive after these.
-        let keeps_order = !sets_times || !self.data.files.has_times(ino);
-        let together = !resizes && !sets_id && keeps_order && self.data.committer.has_one_commit(ino);
+        let keeps_order = !sets_times || !self.data.has_times(ino);
+        let together = !resizes && !sets_id && keeps_order && self.data.has_one_commit(ino);
         let done = if together { self.set_with_data(cx, &caller, &creds, op).await? } else { None };
         let mut attr = match done {
             Some(attr) => attr,
             None => {
                 let cut = match op.size {
-                    Some(_) if self.data.writer.may_grow_unflushed(&op) => None,
-                    Some(size) => Box::pin(self.data.flusher.begin_cut(ino, size..u64::MAX)).await?,
-                    None if sets_id || sets_times => self.data.flusher.flush(Scope::File(ino)).await.map(|()| None)?,
+                    Some(_) if self.data.may_grow_unflushed(&op) => None,
+                    Some(size) => Box::pin(self.data.begin_cut(ino, size..u64::MAX)).await?,
+                    None if sets_id || sets_times => self.data.flush_scope(Scope::File(ino)).await.map(|()| None)?,
                     None => None,
                 };
                 let op = pb::SetattrOp { size: cut.as_ref().map(|cut| cut.size).or(op.size), ..op };
                 let attr = attr_of(self.fence.change_file(cx, &caller, &creds, ino, op).await?.reply)?;
-                self.data.files.observe(&attr);
-                self.data.flusher.cut(cut).await;
+                self.data.observe(&attr);
+                self.data.cut(cut).await;
                 attr
             }
         };
@@ -178,10 +178,10 @@ impl<M: MetaApi> Vfs<M> {
 
     fn note_truncation(&self, ino: Ino, size: u64) {
         self.inodes.sized_here(ino);
-        self.data.files.changed_by_request(ino, size..u64::MAX);
+        self.data.changed_by_request(ino, size..u64::MAX);
         if size == 0 {
-            self.data.uploader.busy_stage().inspect(|stage| stage.emptied(ino.get()));
-            self.data.files.losses().clear_unreported_loss(ino);
+            self.data.busy_stage().inspect(|stage| stage.emptied(ino.get()));
+            self.data.losses().clear_unreported_loss(ino);
         }
     }
 
@@ -189,14 +189,14 @@ impl<M: MetaApi> Vfs<M> {
     /// None: it must be sent. So must the first one of an existing file, which cuts off the data of killed writers.
     async fn leave_size_to_commit(&self, caller: &Caller, ino: Ino, set: &SetattrRequest) -> Option<pb::Attr> {
         let size = set.only_size()?;
-        if self.data.files.dirty_size(ino) != Some(size) || !self.inodes.is_sized_here(ino) {
+        if self.data.dirty_size(ino) != Some(size) || !self.inodes.is_sized_here(ino) {
             return None;
         }
         // Another client may have extended the file. Mostly a lease answers.
         let mut attr = self.attributes.fresh_attr(caller, ino).await.ok()?;
         let is_plain = attr.xattrs & mark::FLAGS == 0 && attr.mode & (libc::S_ISUID | libc::S_ISGID) == 0;
-        let may_wait = is_plain && attr.size == size && self.data.writer.may_overtake(ino, None, false);
-        if !may_wait || !self.data.files.touch_with_commit(ino, 0) {
+        let may_wait = is_plain && attr.size == size && self.data.may_overtake(ino, None, false);
+        if !may_wait || !self.data.touch_with_commit(ino, 0) {
             return None;
         }
         self.attributes.changed_here(&mut attr);
@@ -214,7 +214,7 @@ impl<M: MetaApi> Vfs<M> {
     ) -> Result<Option<pb::Attr>, ClientError> {
         let sets_times = op.atime.is_some() || op.mtime.is_some();
         let (flushed, set) = corked(pin!(join(
-            self.data.flusher.flush(Scope::File(Ino::new(op.ino))),
+            self.data.flush_scope(Scope::File(Ino::new(op.ino))),
             self.fence.change_file(cx, caller, creds, Ino::new(op.ino), op)
         )))
         .await;
@@ -223,19 +223,19 @@ impl<M: MetaApi> Vfs<M> {
             flushed?;
         }
         let attr = attr_of(set?.reply)?;
-        let is_overtaken = self.data.files.version(Ino::new(op.ino)).is_some_and(|written| written > attr.data_version);
+        let is_overtaken = self.data.version(Ino::new(op.ino)).is_some_and(|written| written > attr.data_version);
         Ok((!sets_times || !is_overtaken).then_some(attr))
     }
 
     /// Leaves times to the commit of written data, which comes at the next close or fsync. None: they must be set now.
     async fn set_times_later(&self, caller: &Caller, ino: Ino, set: &SetattrRequest) -> Option<pb::Attr> {
         let times = set.only_times(caller.creds())?;
-        if caller.squashed || !self.data.committer.has_one_commit(ino) {
+        if caller.squashed || !self.data.has_one_commit(ino) {
             return None;
         }
         let mut attr = self.attributes.fresh_attr(caller, ino).await.ok()?;
         let may_set = caller.uid == 0 || caller.uid == attr.uid;
-        if !may_set || !self.data.flusher.set_times(ino, &times) {
+        if !may_set || !self.data.set_times(ino, &times) {
             return None;
         }
         if times.atime.is_some() {

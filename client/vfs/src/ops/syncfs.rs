@@ -9,13 +9,13 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// The first one of a file that cannot be saved, after all others were tried.
     pub async fn syncfs(&self) -> Result<(), ClientError> {
-        let flushed = self.data.flusher.flush(Scope::All).await;
+        let flushed = self.data.flush_scope(Scope::All).await;
         flushed.and(self.save_closed_work().await)
     }
 
     /// Returns when the cluster and the store have all that `--writeback` has answered ahead of them.
     pub(super) async fn save_closed_work(&self) -> Result<(), ClientError> {
-        self.meta.barrier().await.and(self.data.uploader.drain_stage(None).await)
+        self.meta.barrier().await.and(self.data.drain_stage(None).await)
     }
 
     /// As `syncfs`, and first makes the kernel write the changed pages of mappings.

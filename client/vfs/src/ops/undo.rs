@@ -160,7 +160,7 @@ impl<M: MetaApi> Vfs<M> {
             return Err(FsErrno::Access.into());
         }
         let version = |attr: &pb::Attr| (attr.ino, attr.generation, attr.data_version, attr.size);
-        let is_same_version = version(&past) == version(&live) && self.data.files.dirty_size(handle.ino).is_none();
+        let is_same_version = version(&past) == version(&live) && self.data.dirty_size(handle.ino).is_none();
         // After a restore, another write may have got the same version. With another time, the bytes decide.
         if is_same_version && past.mtime == live.mtime {
             return Ok(pb::PastStep::default());
@@ -168,7 +168,7 @@ impl<M: MetaApi> Vfs<M> {
         if (ask.only_version && !is_same_version) || past.kind() != FileKind::Regular || past.size != live.size {
             return Ok(pb::PastStep { next: None, differs: true });
         }
-        let live_data = match self.data.fetcher.seek(&handle.file, ask.from, Seek::Data).await {
+        let live_data = match self.data.seek(&handle.file, ask.from, Seek::Data).await {
             Err(ClientError::Refused(FsErrno::NxIo)) => None,
             found => Some(found?),
         };
@@ -176,7 +176,7 @@ impl<M: MetaApi> Vfs<M> {
         let Some(start) = start.filter(|start| *start < past.size) else { return Ok(pb::PastStep::default()) };
         let end = past.size.min(start + COMPARED_BYTES);
         let _room = moment.reserve(2 * (end - start)).await?;
-        let now = self.data.reader.read(&handle.file, start, (end - start) as u32);
+        let now = self.data.read(&handle.file, start, (end - start) as u32);
         let (then, now) = tokio::try_join!(moment.read(&past, start..end), now)?;
         let differs = then != now.concat();
         Ok(pb::PastStep { next: Some(end).filter(|next| *next < past.size && !differs), differs })

@@ -13,7 +13,7 @@ impl<M: MetaApi> Vfs<M> {
     pub fn waits(&self) -> Vec<Wait> {
         let time = self.meta.longest_wait();
         let cluster = (time >= STALL_MAX).then(|| Wait { on: Awaited::Cluster, time, why: self.meta.trouble() });
-        let store = self.data.uploader.stall().filter(|wait| wait.time >= STALL_MAX);
+        let store = self.data.upload_stall().filter(|wait| wait.time >= STALL_MAX);
         cluster.into_iter().chain(store).collect()
     }
 }

@@ -186,7 +186,7 @@ impl<M: MetaApi> Warmup<M> {
         if size > WARMED_BYTES_MAX || self.vfs.may_use(&self.caller, entry.attr, R_OK).await != Ok(true) {
             return None;
         }
-        let near = self.vfs.data.reader.near_pieces(Ino::new(entry.ino), size, pieces, self.aim).await.ok()?;
+        let near = self.vfs.data.near_pieces(Ino::new(entry.ino), size, pieces, self.aim).await.ok()?;
         Some(pb::WalkRecord { cached_bytes: near.near, bytes: near.total, ..Default::default() })
     }
 }

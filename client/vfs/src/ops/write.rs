@@ -37,7 +37,7 @@ impl<M: MetaApi> Vfs<M> {
             // The kernel does not send refused pages again.
             return Box::pin(self.write_back(cx, transfer, data))
                 .await
-                .inspect_err(|_| self.data.files.discard_refused_pages(ino));
+                .inspect_err(|_| self.data.discard_refused_pages(ino));
         }
         self.writer.refuse_if(Closing::RefusesWrites)?;
         let handle = self.known_file(fh).await?;
@@ -65,7 +65,7 @@ impl<M: MetaApi> Vfs<M> {
             self.sync_change(cx, fh, &handle).await?;
         } else if settles {
             // The data stays after a failure, and the next fsync or close reports it.
-            let _ = Box::pin(self.data.flusher.flush(Scope::File(handle.ino))).await;
+            let _ = Box::pin(self.data.flush_scope(Scope::File(handle.ino))).await;
         }
         if appends && (syncs || settles) {
             // The commit may have moved the data.
@@ -143,7 +143,7 @@ impl<M: MetaApi> Vfs<M> {
             self.check_and_buffer(cx, &request, part).await?;
         }
         // No close may follow, and munmap(2) does not wait for the release.
-        if self.files.was_closed(transfer.fh) && !self.data.flusher.skip_if_unshared(&handle.file).await {
+        if self.files.was_closed(transfer.fh) && !self.data.skip_if_unshared(&handle.file).await {
             self.pages.commit_mapped(&handle.file, &(transfer.offset..transfer.offset + inside)).await;
         }
         Ok(len as u32)

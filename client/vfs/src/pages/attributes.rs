@@ -54,7 +54,7 @@ impl<M: MetaApi> PageCache<M> {
             return;
         }
         // The file may have been opened since the query.
-        self.data.files.observe(attr);
+        self.data.observe(attr);
         let mut goal = self.refresh_goal(ino, shown.version).await;
         let limit = self.refresh_for(ino, &mut goal, thread, request).await;
         attr.size = attr.size.min(limit.unwrap_or(u64::MAX));

@@ -20,7 +20,7 @@ impl<M: MetaApi> PageCache<M> {
         if let Some(cached) = self.with(file.ino, |pages, known, _| pages.current_pages(known)).flatten() {
             let start = cached.start - cached.start % page_bytes();
             let end = cached.end.next_multiple_of(page_bytes());
-            if !Box::pin(self.data.fetcher.adopt_pages(file, start..end)).await {
+            if !Box::pin(self.data.adopt_pages(file, start..end)).await {
                 self.update(file.ino, Pages::invalidate);
             }
         }
@@ -29,7 +29,7 @@ impl<M: MetaApi> PageCache<M> {
 
     /// Drops the pages of one file if the bases of all take too much memory.
     pub(super) fn bound_bases(self: &Arc<Self>) {
-        if let Some(ino) = self.data.files.pages_to_drop() {
+        if let Some(ino) = self.data.pages_to_drop() {
             self.invalidate(ino);
         }
     }
@@ -37,11 +37,11 @@ impl<M: MetaApi> PageCache<M> {
     /// Returns those of these deleted slices that no page needs, and begins to free the others.
     pub(crate) fn release_slices(self: &Arc<Self>, deleted: pb::SliceIds) -> pb::SliceIds {
         let mut unneeded: BTreeSet<u64> = deleted.ids.into_iter().collect();
-        for (ino, needed) in self.data.files.needed_slices(&unneeded) {
+        for (ino, needed) in self.data.needed_slices(&unneeded) {
             unneeded.retain(|id| !needed.contains(id));
             let cache = self.clone();
             task::spawn(async move {
-                if !cache.data.fetcher.renew_bases(ino, &needed).await {
+                if !cache.data.renew_bases(ino, &needed).await {
                     cache.invalidate(ino);
                 }
             });

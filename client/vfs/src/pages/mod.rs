@@ -122,7 +122,7 @@ impl<M: MetaApi> PageCache<M> {
         self.kernel.get()?;
         let Table { open, closed, with_attr, attached } = &mut *self.table.lock();
         let known =
-            self.data.files.known(ino).map(|(own, size)| Known { version: *own.end(), own_since: *own.start(), size });
+            self.data.known(ino).map(|(own, size)| Known { version: *own.end(), own_since: *own.start(), size });
         let known = known.unwrap_or_default();
         let now = now();
         let pages = open.entry(ino).or_insert_with(|| Pages::new(std::mem::take(closed.get_or_default(ino))));
@@ -176,7 +176,7 @@ impl<M: MetaApi> PageCache<M> {
         let mut drop_epoch = None;
         match step {
             Step::Drop => {
-                drop_epoch = Some(self.data.files.page_drop_begins(ino));
+                drop_epoch = Some(self.data.page_drop_begins(ino));
                 self.table.lock().with_attr.remove(&ino);
                 self.notify(ino, state::WHOLE, move |kernel| kernel.drop_pages(ino, 0, 0, done));
             }
@@ -190,7 +190,7 @@ impl<M: MetaApi> PageCache<M> {
         task::spawn(async move {
             // There is no answer after an unmount.
             let _ = ended.await;
-            drop_epoch.inspect(|epoch| cache.data.flusher.pages_dropped(ino, *epoch));
+            drop_epoch.inspect(|epoch| cache.data.pages_dropped(ino, *epoch));
             cache.update(ino, |pages| pages.end_step(now()));
         });
     }
@@ -201,7 +201,7 @@ impl<M: MetaApi> PageCache<M> {
         if self.kernel.get().is_none() || planted(Bug::OwnCommitIsForeign) {
             return RefreshGoal::default();
         }
-        match self.data.files.settled_versions(ino).await {
+        match self.data.settled_versions(ino).await {
             Some(own) if *own.end() >= version_min => RefreshGoal::of_version(*own.start()),
             _ => RefreshGoal::default(),
         }

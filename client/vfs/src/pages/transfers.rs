@@ -32,7 +32,7 @@ impl<M: MetaApi> PageCache<M> {
         let _open = DropGuard(|| _ = self.with(ino, |pages, _, _| pages.end_fill(&fill)));
         let mut hold = Hold::default();
         let pieces = loop {
-            let pieces = self.data.reader.fill(file, fill.range.clone()).await?;
+            let pieces = self.data.fill(file, fill.range.clone()).await?;
             let end = offset + pieces.iter().map(|piece| piece.len() as u64).sum::<u64>();
             if end == fill.range.end {
                 break pieces;
@@ -74,7 +74,7 @@ impl<M: MetaApi> PageCache<M> {
     pub(crate) async fn commit_mapped(&self, file: &OpenFile, range: &Range<u64>) {
         let is_one_page = range.end - range.start <= page_bytes();
         if self.with(file.ino, |pages, _, now| pages.begin_write_back(range.start, is_one_page, now)) == Some(true) {
-            let _ = self.data.flusher.flush(Scope::Batched(file.ino)).await;
+            let _ = self.data.flush_scope(Scope::Batched(file.ino)).await;
         }
         self.with(file.ino, |pages, _, now| pages.end_write_back(range.end, now));
     }

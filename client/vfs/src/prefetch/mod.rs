@@ -60,7 +60,7 @@ pub(crate) struct DirectoryPrefetcher<M> {
 
 impl<M: MetaApi> DirectoryPrefetcher<M> {
     pub fn new(meta: Arc<M>, data: &Data<M>, root: Ino) -> Arc<Self> {
-        let prefetcher = data.prefetcher.clone();
+        let prefetcher = data.prefetcher();
         let walks = Walks::new(prefetcher.budget() / 3).into();
         Arc::new(DirectoryPrefetcher {
             meta,
@@ -80,7 +80,7 @@ impl<M: MetaApi> DirectoryPrefetcher<M> {
             return;
         }
         if reading.begins {
-            let (bytes_a_wait, mut walks) = (data.read_ahead.bytes_a_wait(), self.walks.lock());
+            let (bytes_a_wait, mut walks) = (data.bytes_a_wait(), self.walks.lock());
             walks.bytes_a_wait = bytes_a_wait;
             let steps = walks.on_read(reading.dir, file.ino, now);
             drop(walks);

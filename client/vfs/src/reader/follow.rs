@@ -49,7 +49,7 @@ impl<M: MetaApi> Reader<M> {
     }
 
     async fn follow(self: &Arc<Self>, inos: &[Ino], closed: &[Ino]) -> Result<(), ClientError> {
-        let known = |ino: &Ino| Some(pb::FileVersion { ino: ino.get(), data_version: self.data.files.version(*ino)? });
+        let known = |ino: &Ino| Some(pb::FileVersion { ino: ino.get(), data_version: self.data.version(*ino)? });
         let closed = closed.iter().copied().map(Ino::get).collect();
         let ask = pb::FollowQuery { files: inos.iter().filter_map(known).collect(), closed };
         let pb::FollowReply { followed, changed } = self.meta.query(&own_creds(), ask).await?.reply;

@@ -72,7 +72,7 @@ impl<M: MetaApi> Reader<M> {
         self.prefetcher.on_read(&self.data, &handle.file, offset, len);
         if route == Route::Pages {
             if u64::from(len) == page_bytes() {
-                self.data.read_ahead.count_lone_page(&handle.file, move || process::waits_in_fault(thread));
+                self.data.count_lone_page(&handle.file, move || process::waits_in_fault(thread));
             }
             return self.pages.fill(&handle.file, Fill { fh, thread, range: offset..end }).await;
         }
@@ -80,7 +80,7 @@ impl<M: MetaApi> Reader<M> {
         if handle.bypasses_pages && !handle.writable && end > handle.file.size() {
             Box::pin(self.attributes.fresh_attr(&Caller::ROOT, handle.ino)).await?;
         }
-        let pieces = self.data.reader.read(&handle.file, offset, len).await;
+        let pieces = self.data.read(&handle.file, offset, len).await;
         self.pages.end_direct_read(handle.ino).await;
         pieces
     }

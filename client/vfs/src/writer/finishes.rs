@@ -137,7 +137,7 @@ impl<M: MetaApi> Writer<M> {
             return;
         }
         let (ino, dir) = (handle.ino, handle.file.dir());
-        let Some(data_version) = are_wanted.load(Relaxed).then(|| self.data.files.version(ino)).flatten() else {
+        let Some(data_version) = are_wanted.load(Relaxed).then(|| self.data.version(ino)).flatten() else {
             return;
         };
         let file = pb::FileVersion { ino: ino.get(), data_version };

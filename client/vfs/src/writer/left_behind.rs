@@ -22,7 +22,7 @@ impl<M: MetaApi> Writer<M> {
     /// Call it before a lock is weakened or released.
     pub(crate) async fn save_data_of_dead_writers(&self) {
         if !planted(Bug::EarlyRelease) {
-            let _ = self.data.flusher.flush(Scope::LeftBehind { exiting: None }).await;
+            let _ = self.data.flush_scope(Scope::LeftBehind { exiting: None }).await;
         }
     }
 
@@ -32,13 +32,10 @@ impl<M: MetaApi> Writer<M> {
         if planted(Bug::EarlyRelease) {
             return;
         }
-        for process in self.data.files.writers().into_iter().filter(|process| self.lives().is_killed(*process)) {
-            self.data.files.writer_died(process, Instant::now());
+        for process in self.data.writers().into_iter().filter(|process| self.lives().is_killed(*process)) {
+            self.data.writer_died(process, Instant::now());
         }
-        let _ = self
-            .data
-            .flusher
-            .flush(Scope::LeftBehind { exiting: exiting.filter(|_| !planted(Bug::UnsavedExit)) })
-            .await;
+        let _ =
+            self.data.flush_scope(Scope::LeftBehind { exiting: exiting.filter(|_| !planted(Bug::UnsavedExit)) }).await;
     }
 }

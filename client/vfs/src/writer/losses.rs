@@ -25,13 +25,13 @@ impl<M: MetaApi> Writer<M> {
     /// As `Files::check_file`.
     pub(crate) async fn check_file(&self, ino: Ino) -> Result<(), ClientError> {
         self.hear_losses();
-        self.data.files.check_file(ino).await
+        self.data.check_file(ino).await
     }
 
     /// Fails once after a loss of this file or directory, through whichever descriptor.
     pub(crate) fn take_unsynced(&self, cx: RequestContext<'_>, ino: Ino) -> Result<(), ClientError> {
         self.hear_losses();
-        self.data.files.losses().take_unreported_loss(cx.identity(), ino)
+        self.data.losses().take_unreported_loss(cx.identity(), ino)
     }
 
     /// Marks the next one, for the task of `pushes`.
@@ -52,7 +52,7 @@ impl<M: MetaApi> Writer<M> {
     /// What this mount had done in these directories and files is lost.
     pub(crate) fn lost(&self, inos: impl IntoIterator<Item = Ino>) {
         for ino in inos {
-            self.data.files.lost(ino);
+            self.data.lost(ino);
             self.notes.remove::<kinds::Lost>((ino.get(), 0));
             self.inodes.lost(ino);
             self.pages.invalidate(ino);

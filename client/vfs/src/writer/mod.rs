@@ -122,7 +122,7 @@ impl<M: MetaApi> Writer<M> {
             continues: continues && fits == len,
         });
         let found_place =
-            self.data.writer.write(cx.mutation(session), &handle.file, (!appends).then_some(start), data, by).await?;
+            self.data.write_payload(cx.mutation(session), &handle.file, (!appends).then_some(start), data, by).await?;
         self.inodes.wrote(handle.ino);
         handle.atime_due.store(true, Relaxed);
         Ok(found_place..found_place + fits)
@@ -148,17 +148,17 @@ impl<M: MetaApi> Writer<M> {
             return Ok(());
         }
         self.hear_losses();
-        if lock.is_none() && self.data.flusher.skip_if_unshared(&handle.file).await {
+        if lock.is_none() && self.data.skip_if_unshared(&handle.file).await {
             return handle.file.check_death();
         }
         let unsaved = if lock == Some(Mode::Exclusive) { Unsaved::Goes } else { unsaved };
-        self.data.flusher.flush_handle(&handle.file, unsaved).await?;
+        self.data.flush_handle(&handle.file, unsaved).await?;
         self.note_saved(handle.ino);
         Ok(())
     }
 
     pub(crate) fn note_saved(&self, ino: Ino) {
-        self.data.files.known(ino).inspect(|(own, _)| self.inodes.flushed(ino, own));
+        self.data.known(ino).inspect(|(own, _)| self.inodes.flushed(ino, own));
     }
 }
 

@@ -116,9 +116,9 @@ impl<M: MetaApi> Writer<M> {
         offset: u64,
         len: u64,
     ) -> Result<(u64, Option<Arriving>), ClientError> {
-        if self.data.writer.was_short() {
+        if self.data.was_short() {
             self.room.forget();
-            Box::pin(self.data.writer.check_shortage(handle.ino)).await?;
+            Box::pin(self.data.check_shortage(handle.ino)).await?;
         }
         let wanted = offset.saturating_add(len).saturating_sub(handle.file.size());
         if wanted == 0 || len == 0 {
@@ -150,7 +150,7 @@ impl<M: MetaApi> Writer<M> {
         // A commit that is under way counts twice, here and in the cluster. No write is refused because of that.
         for at in (0..2).filter(|at| uncommitted[*at] > 0) {
             if !arriving.has_share(wanted)[at] {
-                let _ = self.data.flusher.flush(Scope::Growing(limits[at])).await;
+                let _ = self.data.flush_scope(Scope::Growing(limits[at])).await;
                 self.ask_for_room(handle, limits, arriving).await?;
             }
         }
@@ -165,7 +165,7 @@ impl<M: MetaApi> Writer<M> {
         Arriving(ledgers, _): &Arriving,
     ) -> Result<[u64; 2], ClientError> {
         let arrived = ledgers.each_ref().map(|ledger| ledger.lock().arrived);
-        let uncommitted = limits.map(|limit| self.data.files.growth_under(limit));
+        let uncommitted = limits.map(|limit| self.data.growth_under(limit));
         let said = self.meta.query(&own_creds(), pb::StatfsQuery { ino: handle.ino.get() }).await?.reply;
         let free = [
             (said.capacity_bytes != 0).then(|| said.capacity_bytes.saturating_sub(said.used_bytes)),

@@ -32,7 +32,7 @@ impl<M: MetaApi> Writer<M> {
     /// A file was made without a name, or has lost its last one. Only a kernel can tell when it is out of reach.
     pub(crate) fn note_nameless(&self, ino: Ino, sharing: Sharing) {
         if self.pages.kernel().is_some() {
-            self.data.flusher.set_sharing(ino, sharing);
+            self.data.set_sharing(ino, sharing);
         }
     }
 
@@ -55,7 +55,7 @@ impl<M: MetaApi> Writer<M> {
         for doublings in 0..PAUSES_COUNT {
             tokio::time::sleep(FIRST_PAUSE * (1 << doublings)).await;
             if self.pages.kernel().is_some_and(|kernel| !kernel.may_have_inode(file.ino)) {
-                return self.data.flusher.drop_unsent(file);
+                return self.data.drop_unsent(file);
             }
             if !file.has_unshared_data() {
                 return;

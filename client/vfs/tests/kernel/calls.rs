@@ -116,10 +116,9 @@ impl File {
         let created = inode.server.ask(thread, "create", |vfs, state| async move {
             let mode = AskedMode { mode: 0o644, umask: 0 };
             match vfs.create(state.context(), thread.caller(), Ino::ROOT, NAME, mode, libc::O_RDWR).await {
-                Ok((attr, opened)) => Ok(Some((
-                    Attr { has_lifetime: vfs.attributes.may_cache_created(&attr), ..Attr::uncached(&attr) },
-                    opened,
-                ))),
+                Ok((attr, opened)) => {
+                    Ok(Some((Attr { has_lifetime: vfs.may_cache_created(&attr), ..Attr::uncached(&attr) }, opened)))
+                }
                 Err(error) if error.errno() == FsErrno::Stale => Ok(None),
                 Err(error) => Err(error),
             }

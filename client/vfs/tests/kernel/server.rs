@@ -107,7 +107,7 @@ impl Server {
         meta.set_name_cache(Box::new(Recalls(Arc::downgrade(&vfs))));
         resumed.into_iter().for_each(|resumed| vfs.go_on(resumed));
         tokio::spawn(pushes::run(vfs.clone()));
-        tokio::spawn(vfs.reader.clone().follow_open_files());
+        tokio::spawn(vfs.follow_open_files());
         self.current.send_replace(Some(vfs));
     }
 
@@ -152,7 +152,7 @@ impl Server {
         let mut is_repeated = false;
         let reply = loop {
             let vfs = servers.wait_for(Option::is_some).await.expect("it lives").clone().expect("it serves");
-            let state = Arc::new(RequestState::new(vfs.notes.request(id, is_repeated)));
+            let state = Arc::new(RequestState::new(vfs.notes().request(id, is_repeated)));
             let answer = Box::pin(work(vfs.clone(), state.clone()));
             tokio::select! {
                 biased;
@@ -169,7 +169,7 @@ impl Server {
         self.ask(thread, "lookup", |vfs, state| async move {
             let attr =
                 vfs.lookup_for_kernel(state.context(), thread.caller(), Ino::ROOT, NAME).await?.expect("it exists");
-            Ok(Attr { has_lifetime: vfs.attributes.may_cache_attr(&attr), ..Attr::uncached(&attr) })
+            Ok(Attr { has_lifetime: vfs.may_cache_attr(&attr), ..Attr::uncached(&attr) })
         })
         .await
     }

@@ -92,7 +92,7 @@ impl Standby {
         let found = notes.read().map_err(flawed)?;
         notes.inherit_data(&found).map_err(flawed)?;
         let unstored = found.all::<kinds::Unstored>().map(|(key, _)| key);
-        let lost: Vec<_> = unstored.filter(|key| layers.vfs.data.has_died(*key, &found, parcel)).collect();
+        let lost: Vec<_> = unstored.filter(|key| layers.vfs.data().has_died(*key, &found, parcel)).collect();
         let resumed = layers.vfs.resume(&found, parcel);
         // An upload may end from here on, and remove its note.
         if let Some(stage) = &layers.stores.blocks.memory_stage {
@@ -120,7 +120,7 @@ impl Layers {
     pub async fn send_steps(&self) {
         self.meta.pause_writeback(true);
         // Access times are not in the notes.
-        let send = async { tokio::join!(self.meta.barrier(), self.vfs.reader.send_atimes()) };
+        let send = async { tokio::join!(self.meta.barrier(), self.vfs.send_atimes()) };
         // A loss is reported to those whom it concerns.
         let _ = tokio::time::timeout(STEPS_WAIT, send).await;
     }
@@ -130,13 +130,13 @@ impl Layers {
     pub fn pack_early(&self, parcel: &mut Parcel<'_>) {
         for _ in 0..2 {
             let staged = self.stores.blocks.memory_stage.iter().flat_map(|stage| stage.payloads());
-            staged.chain(self.vfs.data.payloads()).for_each(|bytes| parcel.put_payload(bytes));
+            staged.chain(self.vfs.data().payloads()).for_each(|bytes| parcel.put_payload(bytes));
         }
     }
 
     /// Leaves what only the memory of this process has to the next one. Nothing else may run meanwhile, or afterwards.
     pub fn pack(&self, parcel: &mut Parcel<'_>) {
-        self.vfs.data.pack_dirty(parcel);
+        self.vfs.data().pack_dirty(parcel);
         self.stores.blocks.memory_stage.iter().for_each(|stage| stage.pack(parcel));
     }
 

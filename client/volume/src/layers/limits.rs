@@ -64,11 +64,11 @@ impl Limits {
 
     /// Never returns.
     pub(super) async fn follow(self: Arc<Self>, vfs: Arc<Vfs<MetaClient>>) {
-        let mut news = vfs.subscribers.settings.subscribe();
+        let mut news = vfs.subscribe_to_settings();
         loop {
             // The leader tells of new settings, but a message may get lost with its stream.
             let _ = tokio::time::timeout(LOOKS_EVERY, news.changed()).await;
-            self.look().await.inspect(|settings| vfs.writer.take_settings(settings));
+            self.look().await.inspect(|settings| vfs.take_settings(settings));
         }
     }
 }

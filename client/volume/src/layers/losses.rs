@@ -16,7 +16,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const LAST_ATTEMPT_MAX: Duration = Duration::from_secs(2);
 
 fn queues<'a>(vfs: &'a Vfs<MetaClient>, stage: Option<&'a DiskStage>) -> Vec<&'a LossQueue> {
-    let mut queues = vec![vfs.data.files.losses().loss_queue()];
+    let mut queues = vec![vfs.data().losses().loss_queue()];
     queues.extend(stage.map(|stage| &stage.loss_queue));
     queues
 }
@@ -25,16 +25,16 @@ fn queues<'a>(vfs: &'a Vfs<MetaClient>, stage: Option<&'a DiskStage>) -> Vec<&'a
 pub async fn report(vfs: Arc<Vfs<MetaClient>>, stage: Option<Arc<DiskStage>>) {
     let mut followers = Vec::new();
     for queue in queues(&vfs, stage.as_deref()) {
-        followers.push(follow(&vfs.meta, queue));
+        followers.push(follow(vfs.meta(), queue));
     }
     join_all(followers).await;
 }
 
 /// Call it when the task of `report` has ended, before the session does.
 pub async fn report_last(vfs: &Vfs<MetaClient>, stage: Option<&DiskStage>) {
-    vfs.writer.hear_losses();
+    vfs.hear_losses();
     for queue in queues(vfs, stage) {
-        if tokio::time::timeout(LAST_ATTEMPT_MAX, send(&vfs.meta, queue)).await != Ok(true) {
+        if tokio::time::timeout(LAST_ATTEMPT_MAX, send(vfs.meta(), queue)).await != Ok(true) {
             tracing::warn!("cannot report lost data to the cluster: `holdfast doctor` will not name it");
             return;
         }

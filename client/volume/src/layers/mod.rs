@@ -122,7 +122,7 @@ impl Layers {
             layers.limits.apply(None, download_limit);
             Ok(PastState {
                 meta: layers.meta.clone(),
-                data: layers.vfs.data.clone(),
+                data: layers.vfs.data().clone(),
                 time: layers.past().map_or(0, |past| past.time),
                 close: Box::pin(async move { layers.abandon().await }),
             })
@@ -142,12 +142,12 @@ impl Layers {
             tasks.spawn(hold.keep().boxed());
         }
         if setup.purpose == Purpose::Files {
-            self.vfs.writer.take_settings(&self.settings);
+            self.vfs.take_settings(&self.settings);
             if self.past.is_none() {
                 tasks.spawn(self.limits.clone().follow(self.vfs.clone()).boxed());
                 let (setup, meta) = (setup.clone(), self.meta.clone());
                 let history = history::VolumeHistory { setup, meta, root: self.session.root, open: Layers::open_past };
-                self.vfs.moments.set_history(Arc::new(history));
+                self.vfs.set_history(Arc::new(history));
             }
             if self.past.is_none()
                 && holdfast_backups::derived::is_wanted(&self.settings)
@@ -155,11 +155,11 @@ impl Layers {
             {
                 tasks.spawn(derived_key::offer(self.meta.clone(), self.settings.clone(), cipher).boxed());
             }
-            tasks.spawn(self.vfs.reader.clone().follow_open_files().boxed());
+            tasks.spawn(self.vfs.follow_open_files().boxed());
             tasks.spawn(unsaved::report(self.vfs.clone(), self.stores.blocks.disk_stage.clone()).boxed());
             tasks.spawn(losses::report(self.vfs.clone(), self.stores.blocks.disk_stage.clone()).boxed());
-            tasks.spawn(self.vfs.reader.clone().send_atimes_forever().boxed());
-            if self.meta.token().is_some() && !self.vfs.options.read_only {
+            tasks.spawn(self.vfs.send_atimes_forever().boxed());
+            if self.meta.token().is_some() && !self.vfs.options().read_only {
                 tasks.spawn(token::save_before_expiry(self.vfs.clone(), self.settings.name.clone()).boxed());
             }
         }
@@ -193,7 +193,7 @@ impl Layers {
     pub async fn abandon(&self) {
         let mut tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.shutdown().await;
-        self.vfs.data.prefetcher.stop();
+        self.vfs.data().stop_prefetching();
         self.stores.stop();
         losses::report_last(&self.vfs, self.stores.blocks.disk_stage.as_deref()).await;
         end_session(&self.meta).await;
@@ -321,7 +321,7 @@ impl Parts {
             stores.blocks.join(Arc::new(holdfast_group::Reader::new(meta.clone(), &settings, group)));
         }
         let data = Data::new(meta.clone(), stores.blocks.clone(), data);
-        data.writer.slice_ids().randomize();
+        data.slice_ids().randomize();
         owner::Guard::new(meta.clone(), &settings, stores.blocks.bucket.objects().clone()).protect(&data);
         let below = |root| {
             let mut options = setup.vfs.clone();

@@ -212,7 +212,7 @@ impl Guard {
     pub(super) fn protect(self, data: &Data<MetaClient>) {
         let guard = Arc::new(self);
         let pins = Arc::new(Pins::default());
-        data.reclaimer.guard_deletions(Box::new(move || {
+        data.guard_deletions(Box::new(move || {
             let guard = guard.clone();
             let pins = pins.clone();
             Box::pin(async move {

@@ -26,13 +26,13 @@ pub async fn report(vfs: Arc<Vfs<MetaClient>>, stage: Option<Arc<DiskStage>>) {
     loop {
         let waits = vfs.waits();
         log.note(&waits);
-        let mut told = pb::Unsaved { fenced: vfs.fence.fenced_programs(), ..unsaved(&vfs.meta, stage.as_deref()) };
+        let mut told = pb::Unsaved { fenced: vfs.fenced_programs(), ..unsaved(vfs.meta(), stage.as_deref()) };
         if let Some(wait) = waits.iter().find(|wait| wait.on == Awaited::Store) {
             // Each of these files has a commit that waits for its uploads.
-            told.operations += vfs.data.files.unsaved_files().len() as u64;
+            told.operations += vfs.data().unsaved_files().len() as u64;
             told.age_ms = told.age_ms.max(wait.time.as_millis() as u64);
         }
-        vfs.meta.tell_unsaved(told);
+        vfs.meta().tell_unsaved(told);
         tokio::time::sleep(REPORTS_EVERY).await;
     }
 }
@@ -83,7 +83,7 @@ pub async fn save(layers: &Layers, has_lost_files: bool, send_deadline: Duration
 /// The same for a mount. It also waits until a store that refuses data takes it.
 pub async fn save_without_limit(layers: &Layers) -> Option<Unsaved> {
     let has_lost_files = !layers.vfs.close_files().await;
-    while !layers.vfs.data.files.unsaved_files().is_empty() {
+    while !layers.vfs.data().unsaved_files().is_empty() {
         tokio::time::sleep(POLL).await;
     }
     save(layers, has_lost_files, Duration::MAX).await
@@ -93,9 +93,9 @@ pub async fn save_without_limit(layers: &Layers) -> Option<Unsaved> {
 pub fn discard(layers: &Layers) -> Option<Unsaved> {
     let Layers { meta, vfs, stores, .. } = layers;
     let stage = stores.blocks.disk_stage.as_deref();
-    let files = vfs.data.files.unsaved_files();
+    let files = vfs.data().unsaved_files();
     let mut left = Unsaved {
-        lost_file_data: vfs.data.files.losses().has_lost_data()
+        lost_file_data: vfs.data().losses().has_lost_data()
             || stores.blocks.memory_stage.iter().any(|stage| stage.is_stuck()),
         discarded_files: files.len() as u64,
         discarded_bytes: files.iter().map(|(_, bytes)| bytes).sum(),
@@ -106,7 +106,7 @@ pub fn discard(layers: &Layers) -> Option<Unsaved> {
     for (ino, bytes) in files {
         tracing::error!(ino = ino.get(), bytes, "unsaved data of a file is discarded at the unmount");
     }
-    vfs.data.files.discard_unsaved(&ClientError::Failed("the mount was ended before it could save the data".into()));
+    vfs.data().discard_unsaved(&ClientError::Failed("the mount was ended before it could save the data".into()));
     if let Some(stage) = stage.filter(|stage| stage.unsaved().0 > 0) {
         left.staged_bytes = stage.unsaved().0;
         left.stage = stage.dirs().to_vec();
@@ -131,7 +131,7 @@ impl Saving<'_> {
     pub fn awaited(&self) -> Option<Awaited> {
         let vfs = &self.layers.vfs;
         let waits = vfs.waits();
-        if vfs.data.writer.was_short() || waits.iter().any(|wait| wait.on == Awaited::Store) {
+        if vfs.data().was_short() || waits.iter().any(|wait| wait.on == Awaited::Store) {
             return Some(Awaited::Store);
         }
         waits.first().map(|wait| wait.on)
@@ -141,14 +141,14 @@ impl Saving<'_> {
     pub fn has_progressed(&mut self) -> bool {
         let Layers { meta, vfs, stores, .. } = self.layers;
         let backlog = [
-            vfs.data.files.unsaved_files().iter().map(|(_, bytes)| bytes).sum(),
+            vfs.data().unsaved_files().iter().map(|(_, bytes)| bytes).sum(),
             meta.unsent().0 as u64,
             stores.blocks.disk_stage.as_ref().map_or(0, |stage| stage.unsaved().0),
         ];
         let before = std::mem::replace(&mut self.backlog, backlog);
         let has_shrunk = backlog.iter().zip(before).any(|(now, before)| *now < before);
         // The attempts at a store that refuses them are uploads too.
-        let is_uploading = vfs.data.uploader.is_uploading() && !vfs.data.writer.was_short();
+        let is_uploading = vfs.data().is_uploading() && !vfs.data().was_short();
         has_shrunk || (is_uploading && self.awaited() != Some(Awaited::Store))
     }
 }

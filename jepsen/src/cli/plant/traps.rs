@@ -315,4 +315,14 @@ pub(crate) const TRAPS: &[Trap] = &[
     },
     Trap { bug: Bug::KeptName, what: "a mount keeps a name whose directory and file were recalled", ..STALE_CACHE },
     Trap { bug: Bug::KeptXattr, what: "a mount keeps an extended attribute that it has changed", ..STALE_CACHE },
+    Trap {
+        bug: Bug::UnmergedPage,
+        what: "a mount commits a mapped page whole, over the rows that others have changed in it",
+        workload: "mapped-rows",
+        nemesis: "none",
+        setup: "usual",
+        time_s: 10,
+        checker: "mapped",
+        kinds: &["lost", "torn"],
+    },
 ];

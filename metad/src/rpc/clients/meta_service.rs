@@ -181,6 +181,7 @@ impl MetaService {
             level: level_for_client(self.node.level(), hello.newest_level),
             quorum_sync_ms: self.node.quorum_sync_ms(),
             identity: identity.to_owned(),
+            proxy_level: 0,
         };
         Ok(roster::welcome(&self.node, outbox, hello, welcome))
     }

@@ -86,7 +86,7 @@ impl Runner<'_> {
     async fn reclaim(&self, settings: &pb::VolumeSettings, end: &End<'_>) -> Result<u64, ClientError> {
         let interrupted = || ClientError::Failed("interrupted".to_owned());
         let volume = before(end, self.open(settings, Jobs::None)).await.ok_or_else(interrupted)??;
-        let purged = before(end, volume.layers().vfs.data.reclaimer.reclaim()).await;
+        let purged = before(end, volume.layers().vfs.data().reclaim()).await;
         close(Some(volume)).await;
         purged.ok_or_else(interrupted)?
     }

@@ -283,7 +283,7 @@ impl Copying<'_> {
     async fn copy_in(&self, group: &[Twins]) -> Result<(), ClientError> {
         let origins = group.iter().filter_map(|twins| twins[0].slice.as_ref()?.origin.as_ref());
         self.copied_from.borrow_mut().extend(origins.map(|origin| origin.source));
-        self.tree.volume.layers().vfs.data.compactor.copy_in(group).await?;
+        self.tree.volume.layers().vfs.data().copy_in(group).await?;
         self.report.borrow_mut().copied_bytes += bytes_of(group);
         Ok(())
     }

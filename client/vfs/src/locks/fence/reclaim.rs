@@ -37,7 +37,7 @@ impl<M: MetaApi> Fence<M> {
     /// Data of an expired session is committed only after its locks were reclaimed.
     pub(super) fn reclaim_before_commits(self: &Arc<Self>) {
         let fence = Arc::downgrade(self);
-        self.data.committer.set_reclaim(Arc::new(move || {
+        self.data.set_reclaim(Arc::new(move || {
             let fence = fence.upgrade();
             Box::pin(async move {
                 let fence = fence.ok_or(ClientError::SessionLost)?;
@@ -51,7 +51,7 @@ impl<M: MetaApi> Fence<M> {
     /// Discards what the holders of lost locks have written under earlier sessions.
     async fn discard_fenced_data(&self, session: SessionId) {
         for lost in self.lost_locks() {
-            for (ino, writers) in self.data.files.foreign_files(session) {
+            for (ino, writers) in self.data.foreign_files(session) {
                 let mut is_fenced = false;
                 for id in writers {
                     let origin = if id == MAPPING_WRITER {
@@ -62,7 +62,7 @@ impl<M: MetaApi> Fence<M> {
                     is_fenced = is_fenced || self.is_fenced_by(&lost, origin).await;
                 }
                 if is_fenced {
-                    self.data.files.discard_fenced(ino);
+                    self.data.discard_fenced(ino);
                 }
             }
         }

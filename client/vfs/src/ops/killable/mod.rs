@@ -94,10 +94,10 @@ impl<M: MetaApi> Killable<M> {
         }
         let Vfs { data, abandoned, .. } = &*self.vfs;
         let process = self.vfs.writer.lives().process_of(self.footprint.thread);
-        data.files.writer_died(process, (Instant::now() - NOTICED_WITHIN).into_std());
+        data.writer_died(process, (Instant::now() - NOTICED_WITHIN).into_std());
         if matches!(self.footprint.kind, Kind::Closes(_)) {
             self.wait_for_stall().await;
-            while data.files.awaits_answer(self.footprint.ino) && !planted(Bug::LateMutation) {
+            while data.awaits_answer(self.footprint.ino) && !planted(Bug::LateMutation) {
                 sleep(POLL_INTERVAL).await;
             }
         }
@@ -126,7 +126,7 @@ impl<M: MetaApi> Killable<M> {
         let mut last_progress = Instant::now();
         while self.vfs.waits().is_empty() && last_progress.elapsed() < STALL_MAX && !planted(Bug::HastyDeath) {
             sleep(POLL_INTERVAL).await;
-            if self.vfs.data.uploader.is_uploading() {
+            if self.vfs.data.is_uploading() {
                 last_progress = Instant::now();
             }
         }

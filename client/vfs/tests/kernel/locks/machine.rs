@@ -67,7 +67,7 @@ fn start_server(link: Link, uplink: Arc<Uplink>, leases: bool, deaths: Deaths) -
     let mut options = VfsOptions::default();
     options.leases = leases;
     let vfs = Vfs::new(link, data, options);
-    vfs.writer.set_lives(Box::new(deaths));
+    vfs.set_lives(Box::new(deaths));
     tokio::spawn(pushes::run(vfs.clone()));
     vfs
 }
@@ -128,7 +128,7 @@ impl Machine {
         loop {
             let vfs = servers.borrow_and_update().clone();
             let interrupts = Arc::new(Interrupts::default());
-            let state = Arc::new(RequestState::new(vfs.notes.request(id, is_repeated)));
+            let state = Arc::new(RequestState::new(vfs.notes().request(id, is_repeated)));
             let answer = interrupts.register(id, state.clone(), Waiter::default()).run(Box::pin(work(&vfs, &state)));
             let send_signal = async {
                 if let Some(signal) = signal {
