@@ -41,6 +41,7 @@ impl<M: MetaApi> Data<M> {
             pub fn discard_unsaved(&self, error: &ClientError);
             pub fn foreign_files(&self, session: SessionId) -> Vec<(Ino, Vec<u32>)>;
             pub fn growth_under(&self, limit: Limit) -> u64;
+            pub fn has_failed_close(&self, ino: Ino) -> bool;
             pub fn has_times(&self, ino: Ino) -> bool;
             pub fn has_unsaved(&self) -> bool;
             pub fn has_waiting_appends(&self, ino: Ino) -> bool;

@@ -13,7 +13,10 @@ const INO: Ino = Ino::new(7);
 async fn written_file(changed: pb::TimeSpec) -> (Arc<Vfs<FakeMeta>>, Fh) {
     let meta = FakeMeta::new(move |call| match call {
         Call::Ask(pb::query::Ask::Open(_)) => say_attr(file_attr(INO, 1, 1)),
-        Call::Op(Op::CommitWrite(op)) if op.is_late && op.found_version != 2 => Err(FsErrno::Stale.into()),
+        // As for a history that is too coarse to tell what has changed.
+        Call::Op(Op::CommitWrite(op)) if op.late.and_then(|late| late.time).is_some_and(|at| at.sec < changed.sec) => {
+            Err(FsErrno::Stale.into())
+        }
         _ => say_attr(pb::Attr { ctime: Some(changed), ..file_attr(INO, 1, 2) }),
     });
     let vfs = vfs(&meta, VfsOptions::default());

@@ -143,10 +143,7 @@ pub fn work<M: MetaApi>(data: &Arc<Data<M>>, event: Event) {
 
 /// The kernel drops its pages: this client may have missed changes of others.
 pub(crate) fn session_lost<M: MetaApi>(vfs: &Arc<Vfs<M>>, session: SessionId) {
-    tracing::warn!(
-        session = session.get(),
-        "the session was lost: unsaved data is kept unless others have changed its file"
-    );
+    tracing::warn!(session = session.get(), "the session was lost: unsaved data is kept unless others overwrite it");
     vfs.data.session_lost();
     vfs.fence.reclaim_in_background(session);
     vfs.inodes.session_is_lost().into_iter().for_each(|ino| vfs.pages.invalidate(ino));

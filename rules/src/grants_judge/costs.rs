@@ -126,6 +126,9 @@ impl Worst {
                     ..piece(self.world.new_slice_id(self.session, number))
                 };
                 (op.ino, op.slices) = (heavy, (0..=u8::MAX).map(slice).collect());
+                let range = |start: u64| pb::ByteRange { start: start * 7000 + 1, end: start * 7000 + 2 };
+                op.spared = (0..=u8::MAX.into()).map(range).collect();
+                op.merged = op.spared.clone();
             }
             Op::Fallocate(op) => (op.ino, op.len, op.mode) = (heavy, 1 << 30, 3),
             Op::CopyFileRange(op) => (op.ino_in, op.ino_out, op.len) = (heavy, other_file, 1 << 30),

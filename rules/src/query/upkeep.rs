@@ -164,7 +164,8 @@ mod tests {
         // It may still be committed.
         assert!(garbage_of(&fs, &all).is_empty());
         assert_eq!(garbage_of(&fs, &[5]), [5], "of JuiceFS, and in no file");
-        fs.expire_session();
+        let sessions = vec![holdfast_proto::slice_id::session(leaked)];
+        fs.unsessioned(pb::ExpireSessionsOp { sessions, timed_out: false }).expect("evicts");
         fs.open_session();
         let next = fs.slice(0, 10).slice_id;
         assert_eq!(garbage_of(&fs, &all), [leaked]);

@@ -4,6 +4,7 @@ use holdfast_tests::files::files_below;
 use holdfast_tests::mapping::Mapping;
 use holdfast_tests::mount::Mount;
 use holdfast_tests::{process, shared};
+use nix::fcntl::FallocateFlags;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -208,8 +209,36 @@ fn a_store_after_an_own_fallocate_keeps_the_bytes_that_another_mount_has_synced_
     let writer = open(&paths[1]);
     writer.write_all_at(b"B", 1).unwrap();
     writer.sync_all().unwrap();
-    nix::fcntl::fallocate(&file, nix::fcntl::FallocateFlags::empty(), 1 << 20, 10).unwrap();
+    nix::fcntl::fallocate(&file, FallocateFlags::empty(), 1 << 20, 10).unwrap();
     mapping.bytes()[2] = b'C';
     mapping.sync();
     assert_eq!(fs::read(&paths[1]).unwrap()[..4], *b"ABC\xee");
+}
+
+/// The kernel clears the hole in its page only after the reply, and a neighbour may sync that page before.
+#[test]
+fn a_hole_stays_although_other_programs_sync_its_page() {
+    const SLOT_BYTES: usize = 256;
+    const PUNCH_HOLE: FallocateFlags = FallocateFlags::FALLOC_FL_PUNCH_HOLE.union(FallocateFlags::FALLOC_FL_KEEP_SIZE);
+    let paths = table(8, Some(0));
+    let work = |slot: usize, path: &PathBuf| {
+        let file = open(path);
+        let mut mapping = Mapping::of(&file);
+        let start = slot * SLOT_BYTES;
+        for round in 1..=u8::MAX {
+            assert_eq!(mapping.bytes()[start], 0, "slot {slot}, round {round}");
+            mapping.bytes()[start..][..SLOT_BYTES].fill(round);
+            if round % 2 == 0 {
+                mapping.sync();
+            }
+            nix::fcntl::fallocate(&file, PUNCH_HOLE, start as i64, SLOT_BYTES as i64).unwrap();
+            mapping.sync();
+        }
+    };
+    std::thread::scope(|scope| {
+        for (slot, path) in paths.iter().cycle().take(4).enumerate() {
+            scope.spawn(move || work(slot, path));
+        }
+    });
+    assert!(fs::read(&paths[1]).unwrap().iter().all(|byte| *byte == 0));
 }

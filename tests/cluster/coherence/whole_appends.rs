@@ -6,6 +6,8 @@ use std::fs::{self, File};
 use std::io::{IoSlice, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::time::Duration;
 
 const RECORD: u8 = 1;
 const RIVAL: u8 = 2;
@@ -68,6 +70,38 @@ fn a_write_of_one_mib_is_not_torn() {
 #[test]
 fn lines_of_a_log_that_is_also_open_for_reading_are_not_torn() {
     assert_appends_are_whole(true, 1000, 3000, |log| log.write(&[RECORD; 1000]).unwrap());
+}
+
+/// A refresh raises the kernel's size between two requests of one write. The second one is an append all the same.
+#[test]
+fn several_writers_on_each_mount_keep_their_lines_whole_beside_readers() {
+    const LINES: usize = 200;
+    const LINE_BYTES: usize = 5000;
+    let (here, there) = shared::fresh_dir_on_both();
+    fs::write(here.join("f"), "").unwrap();
+    let open = |dir: &Path| File::options().read(true).append(true).open(dir.join("f")).unwrap();
+    let append = |mark: u8, mut log: File| {
+        for line in 0..LINES {
+            assert_eq!(log.write(&[mark; LINE_BYTES]).unwrap(), LINE_BYTES);
+            if line % 7 == usize::from(mark) {
+                log.sync_all().unwrap();
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    };
+    std::thread::scope(|scope| {
+        let logs = (0..).zip([&here, &here, &there, &there].map(|dir| open(dir)));
+        let writers: Vec<_> = logs.map(|(mark, log)| scope.spawn(move || append(mark, log))).collect();
+        let mut follower = File::open(here.join("f")).unwrap();
+        while !writers.iter().all(|writer| writer.is_finished()) {
+            std::io::copy(&mut follower, &mut std::io::sink()).unwrap();
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    });
+    let all = fs::read(here.join("f")).unwrap();
+    assert_eq!(all.len(), 4 * LINES * LINE_BYTES);
+    let torn = all.chunks(LINE_BYTES).filter(|line| line.iter().any(|byte| *byte != line[0]));
+    assert_eq!(torn.count(), 0, "torn lines");
 }
 
 /// A request of the kernel has at most 256 segments.

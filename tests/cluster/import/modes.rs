@@ -31,6 +31,19 @@ fn an_import_of_a_directory_keeps_owners_and_modes() {
 }
 
 #[test]
+fn a_repeated_import_closes_what_was_closed_in_the_source() {
+    let mut scene = scene("");
+    scene.mount("");
+    let script = r#"
+        tree source; holdfast import /all $FROM
+        chmod g+w $A/all/ann/deep
+        chmod 700 source/ann/deep; chmod 640 source/public; echo new >source/ann/deep/new
+        holdfast import /all $FROM | grep '1 changed'
+        has '720:1000 640:0' $A/all/{ann/deep,public}"#;
+    scene.sh(&format!("{FUNCTIONS}{script}"));
+}
+
+#[test]
 fn an_export_to_a_directory_keeps_owners_and_modes() {
     let mut scene = scene("");
     scene.mount("");

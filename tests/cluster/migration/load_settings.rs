@@ -109,3 +109,10 @@ fn the_dump_of_another_release_is_loaded_and_what_it_loses_is_named() {
         fails 1 holdfast load edited --bucket $BUCKET --no-sync --yes; says 'line 1: the retention'"#
     ));
 }
+
+#[test]
+fn the_dump_of_a_directory_says_that_it_leaves_quotas_out() {
+    Site::start(1).sh(r#"holdfast dump vol --path / -o first 2>said; fails 1 grep quota said
+        holdfast quota set vol --uid 7 --capacity 1G
+        holdfast dump vol --path / -o second 2>&1 | grep 'quotas of users.*are left out'"#);
+}

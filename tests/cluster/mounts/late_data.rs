@@ -173,8 +173,45 @@ fn a_file_whose_close_has_failed_replaces_no_other_until_it_is_saved() {
     let refusal = fs::rename(mount.path("new"), mount.path("file")).expect_err("its data is not saved");
     assert_eq!(refusal.raw_os_error(), Some(libc::EIO));
     assert_has(&other, "file", b"old");
-    fs::rename(mount.path("new"), mount.path("moved")).expect("replaces nothing");
+    fs::rename(mount.path("new"), mount.path("free")).expect_err("as after `mv -b` has moved the old file away");
     proxy.heal();
-    wait_for("the rename", || fs::rename(mount.path("moved"), mount.path("file")).ok());
+    wait_for("the rename", || fs::rename(mount.path("new"), mount.path("file")).ok());
     assert_has(&other, "file", &bytes(OBJECT, 1));
+}
+
+#[test]
+fn the_pages_of_a_lost_session_give_way_to_a_write_that_puts_their_old_bytes_back() {
+    let cluster = one_node();
+    let (_server, proxy, meta) = volume_on_s3(&cluster);
+    let mount = Mount::start(&meta);
+    let other = Mount::start(&meta);
+    write_alone(mount.path("f"), vec![b'o'; OBJECT]);
+    proxy.inject("PUT", "", Fault::DENIED, u32::MAX);
+    let program = Locker::new(&[&mount.path("f")]);
+    let synced = program.run(|files| {
+        let mut mapping = Mapping::of(&files[0]);
+        mapping.bytes().fill(b'X');
+        mapping.try_sync().is_ok()
+    });
+    assert!(!synced);
+    lose_session(&cluster, &meta, &mount, || write_at(other.path("f"), 0, b"oooo"));
+    proxy.heal();
+
+    wait_for("the commit", || program.run(|files| files[0].sync_all().ok()));
+    assert_has(&other, "f", &[vec![b'o'; 4], vec![b'X'; OBJECT - 4]].concat());
+}
+
+#[test]
+fn no_read_returns_the_bytes_of_a_refused_write() {
+    let cluster = one_node();
+    let (_server, proxy, meta) = volume_on_s3(&cluster);
+    let mount = Mount::start(&meta);
+    write_alone(mount.path("f"), vec![b'o'; OBJECT]);
+    proxy.inject("PUT", "", Fault::DENIED, u32::MAX);
+    assert_eq!(Job::writes(mount.path("other"), bytes(OBJECT, 1)).close(), Err(Errno::EIO));
+
+    let program = Locker::new(&[&mount.path("f")]);
+    program.run(|files| files[0].write_all_at(&vec![b'X'; OBJECT], 0)).expect_err("the store refuses data");
+    assert_has(&mount, "f", &vec![b'o'; OBJECT]);
+    proxy.heal();
 }

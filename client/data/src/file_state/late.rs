@@ -91,8 +91,18 @@ impl FileState {
         self.left_behind(self.failed_close(moment), moment);
     }
 
-    /// Describes the data that a close has just failed to save.
-    pub fn failed_close(&self, moment: Moment) -> FailedClose {
+    /// A close has failed to save the data that is dirty now.
+    pub fn close_failed(&mut self, moment: Moment) -> FailedClose {
+        self.failed_through = self.dirty.last_seq();
+        self.failed_close(moment)
+    }
+
+    /// Whether data is still unsaved that a close has failed to save.
+    pub fn has_failed_close(&self) -> bool {
+        self.dirty.has_any(self.failed_through)
+    }
+
+    fn failed_close(&self, moment: Moment) -> FailedClose {
         FailedClose { through: self.dirty.last_seq(), point: self.order_at(moment) }
     }
 

@@ -104,6 +104,8 @@ pub struct FileState {
     append_hold: Option<writes::AppendHold>,
     /// Where the dirty data stands among the file's changes if its session is lost.
     order: pb::OrderPoint,
+    /// The last slice that a close has failed to save. 0: none.
+    failed_through: u64,
     commit: Option<CommitInFlight>,
     /// None: no program can map the file for writing.
     bases: Option<PageBases>,
@@ -133,6 +135,7 @@ impl FileState {
             has_staged: false,
             append_hold: None,
             order: pb::OrderPoint::default(),
+            failed_through: 0,
             commit: None,
             bases: None,
             write_time: WriteTime::default(),

@@ -42,6 +42,8 @@ struct Expected {
     value: u8,
     own: Own,
     is_mapped: bool,
+    /// The own value is committed with so many further slices at the latest.
+    slices_left: usize,
     /// Another client has written this value, unknown to the own writer. Late data may give way to it.
     rival: Option<u8>,
     /// The last value of another client, and its data version.
@@ -153,10 +155,11 @@ impl World {
 
     /// A program has written `value`, and has seen the file up to the data version `known`.
     fn expect_own(&mut self, range: Range<usize>, value: u8, known: u64, is_mapped: bool) {
+        let slices_left = self.state.dirty().count();
         for byte in &mut self.expected[range] {
             let (theirs, version) = byte.foreign;
-            *byte =
-                Expected { value, own: Own::Timely, is_mapped, rival: (version > known).then_some(theirs), ..*byte };
+            let rival = (version > known).then_some(theirs);
+            *byte = Expected { value, own: Own::Timely, is_mapped, slices_left, rival, ..*byte };
         }
     }
 
@@ -295,6 +298,9 @@ impl World {
         match answer {
             Ok(reply) => {
                 self.state.commit_succeeded(&batch, &reply.attr.expect("attr"), reply.found_version, Instant::now());
+                for byte in &mut self.expected {
+                    byte.slices_left = byte.slices_left.saturating_sub(batch.seqs.len());
+                }
                 self.judge();
             }
             Err(errno) => {
@@ -324,11 +330,11 @@ impl World {
         }
     }
 
-    /// Checks the bytes that are not dirty.
+    /// Checks the bytes whose own value is not waiting for a commit.
     fn judge(&mut self) {
         for (at, found) in self.committed().into_iter().enumerate() {
             let byte = &mut self.expected[at];
-            if self.state.dirty().overlaps(&wide(&(at..at + 1))) {
+            if byte.slices_left > 0 && self.state.dirty().overlaps(&wide(&(at..at + 1))) {
                 continue;
             }
             let has_given_way = byte.own == Own::Late && byte.rival == Some(found);

@@ -25,6 +25,11 @@ impl<M: MetaApi> Files<M> {
         }
     }
 
+    /// As `FileState::has_failed_close`.
+    pub fn has_failed_close(&self, ino: Ino) -> bool {
+        self.get(ino).is_some_and(|inode| inode.state.lock().has_failed_close())
+    }
+
     /// The living processes that have unsaved data.
     pub fn writers(&self) -> Vec<u32> {
         let mut all: Vec<_> = self.dirty().iter().flat_map(|inode| inode.state.lock().writers().living()).collect();

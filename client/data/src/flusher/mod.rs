@@ -178,7 +178,7 @@ impl<M: MetaApi> Flusher<M> {
         }
         inode.state.lock().stream_ended();
         let is_failed_close = unsaved == Unsaved::GoesIfOwn && wrote && flushed.is_err();
-        *file.failed_close.lock() = is_failed_close.then(|| inode.state.lock().failed_close(self.files.moment()));
+        *file.failed_close.lock() = is_failed_close.then(|| inode.state.lock().close_failed(self.files.moment()));
         let reason = flushed.as_ref().err().and_then(|error| match unsaved {
             Unsaved::Goes if !is_final(error) => Some(Discard::LockEnded(error.clone())),
             _ => (is_final(error) && (is_failed_close || unsaved == Unsaved::Goes)).then(|| Discard::of_refusal(error)),

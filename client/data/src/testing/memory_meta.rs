@@ -204,6 +204,11 @@ fn decode<R: Message + Default>(bytes: &[u8], log_index: u64) -> Result<Answer<R
 }
 
 impl MetaApi for MemoryMeta {
+    /// It has no history of writes. `file_state/model_test.rs` has the rules of the newest level.
+    fn level(&self) -> u32 {
+        8
+    }
+
     async fn mutate_in<O: Op>(
         &self,
         _cx: MutationContext<'_>,

@@ -49,6 +49,10 @@ impl<M: MetaApi> Vfs<M> {
             }
             self.send_fallocate(cx, &caller, op).await?;
         }
+        if let Some(erased) = &erased {
+            // The kernel clears its pages only after the reply. A write-back until then would bring the old bytes back.
+            self.pages.write_back_mapped(handle.ino, erased).await;
+        }
         self.data.changed_by_request(handle.ino, erased.unwrap_or_default());
         if handle.syncs {
             self.sync_change(cx, fh, &handle).await?;

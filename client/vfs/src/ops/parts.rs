@@ -1,6 +1,7 @@
 //! What other crates can ask of a single part. Each operation is described at the part that does it.
 
 use crate::moments::History;
+use crate::process::Lives;
 use crate::process::system_call::Callers;
 use crate::writer::Closing;
 use crate::{Caller, DirItem, Fh, KernelCache, Vfs, VfsOptions};
@@ -82,6 +83,7 @@ impl<M: MetaApi> Vfs<M> {
             pub fn leave_unfinished(&self, fh: Fh);
             pub fn note_writer(&self, fh: Fh, thread: u32);
             pub fn set_closing(&self, closing: Closing) -> Closing;
+            pub fn set_lives(&self, lives: Box<dyn Lives>);
             pub fn take_settings(&self, settings: &pb::VolumeSettings);
         }
         to self.fence {

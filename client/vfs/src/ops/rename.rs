@@ -75,7 +75,8 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// A file whose data only this machine has must not replace another one. Other machines would see an empty file,
-    /// and a failure of this one would take both versions.
+    /// and a failure of this one would take both versions. After a failed close that holds for each new name, because
+    /// `mv -b` has moved the old file away first.
     async fn save_replacement(&self, caller: Caller, from: &NameInDir, to: &NameInDir) -> Result<(), ClientError> {
         if !self.data.has_unsaved() && self.data.busy_stage().is_none() {
             return Ok(());
@@ -90,7 +91,7 @@ impl<M: MetaApi> Vfs<M> {
         };
         let is_unsaved = |ino: &Ino| self.data.dirty_size(*ino).is_some() || self.data.has_staged(*ino);
         if let Some(ino) = find(from).await?.filter(is_unsaved)
-            && find(to).await?.is_some()
+            && (self.data.has_failed_close(ino) || find(to).await?.is_some())
         {
             Box::pin(self.data.flush_scope(Scope::File(ino))).await?;
             if self.data.has_staged(ino) {

@@ -31,7 +31,7 @@ impl<M: MetaApi> Vfs<M> {
         data: Payload,
         unprivileged: Option<Caller>,
     ) -> Result<u32, ClientError> {
-        let Transfer { fh, offset, thread, route } = transfer;
+        let Transfer { fh, route, .. } = transfer;
         if route == Route::Mapping {
             let ino = self.files.file(fh)?.ino;
             // The kernel does not send refused pages again.
@@ -39,6 +39,25 @@ impl<M: MetaApi> Vfs<M> {
                 .await
                 .inspect_err(|_| self.data.discard_refused_pages(ino));
         }
+        let len = data.len();
+        let taken = self.write_for_call(cx, transfer, mode, data, unprivileged).await;
+        if route == Route::Pages && taken != Ok(len as u32) {
+            // The kernel has copied all bytes into its pages already.
+            self.pages.invalidate(self.files.file(fh)?.ino);
+        }
+        taken
+    }
+
+    /// Takes the bytes of a write(2).
+    async fn write_for_call(
+        &self,
+        cx: RequestContext<'_>,
+        transfer: Transfer,
+        mode: WriteMode,
+        data: Payload,
+        unprivileged: Option<Caller>,
+    ) -> Result<u32, ClientError> {
+        let Transfer { fh, offset, thread, route } = transfer;
         self.writer.refuse_if(Closing::RefusesWrites)?;
         let handle = self.known_file(fh).await?;
         let appends = self.is_append(handle.ino, transfer, mode).await;

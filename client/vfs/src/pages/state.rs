@@ -171,6 +171,8 @@ pub struct Pages {
     pub awaits_read: bool,
     /// The sizes that the kernel may have had since the last reply that changed it under the inode's lock.
     append_offsets: Option<RangeInclusive<u64>>,
+    /// Where the last request of an append has ended. The next one of its call begins there, whatever the size is.
+    append_end: Option<u64>,
     answered_write: Option<blocked_write::AnsweredWrite>,
     agent: resize::AgentCalls,
     transfers: transfers::Transfers,
@@ -363,6 +365,7 @@ impl Pages {
     pub fn extended(&mut self, thread: u32, end: u64, known: Known) {
         self.answered_write = None;
         self.append_offsets = None;
+        self.append_end = None;
         self.kept.bounds.expect_raise(thread, end, false);
         self.grown(end.min(known.size));
     }

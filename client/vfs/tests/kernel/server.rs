@@ -115,16 +115,16 @@ impl Server {
     pub async fn hand_over(&self, inode: &Arc<Inode>) {
         let old = self.current.borrow().clone().expect("one hand-over at a time");
         // The model's sessions do not recognise a repeated mutation.
-        while old.meta.is_mutating() {
+        while old.meta().is_mutating() {
             dice::sleep(2).await;
         }
         dice::trace(format_args!("{}x   hand-over", inode.machine));
-        let mut parcel = old.notes.begin_parcel().expect("shared memory");
-        old.data.pack_dirty(&mut parcel);
+        let mut parcel = old.notes().begin_parcel().expect("shared memory");
+        old.data().pack_dirty(&mut parcel);
         parcel.leave().expect("shared memory");
-        let found = old.notes.read().expect("sound notes");
-        let parcel = old.notes.read_parcel(&found).expect("a sound parcel");
-        let meta = old.meta.replace();
+        let found = old.notes().read().expect("sound notes");
+        let parcel = old.notes().read_parcel(&found).expect("a sound parcel");
+        let meta = old.meta().replace();
         self.current.send_replace(None);
         tokio::time::sleep(RESTART).await;
         let notes = meta.notes();
@@ -217,7 +217,7 @@ impl Debug for Recalls {
 
 impl NameCache for Recalls {
     fn recalled(&self, _: &[u64]) -> Option<BoxFuture<'static, ()>> {
-        self.0.upgrade()?.attributes.lease_is_recalled();
+        self.0.upgrade()?.lease_is_recalled();
         None
     }
 }

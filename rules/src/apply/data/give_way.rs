@@ -5,7 +5,7 @@
 //! tell which those are, the commit is refused.
 
 use super::slices::{self, end_of};
-use super::write_history::changes_after;
+use super::write_history::{Written, changes_after};
 use crate::apply::context::{Context, Ruling};
 use crate::apply::sessions::lapsed_slots;
 use crate::store::inode_record::{Inode, SlicePiece};
@@ -74,37 +74,50 @@ pub fn take_over(view: &dyn KvRead, cx: &Context<'_>, inode: &Inode, op: &pb::Co
     if may_be_committed { Err(FsErrno::XDev.into()) } else { Ok(earlier) }
 }
 
-/// The ranges of the file that the commit leaves as they are. ESTALE if the history is too coarse to tell.
-pub fn kept_ranges(
-    view: &dyn KvRead,
-    cx: &Context<'_>,
-    inode: &Inode,
-    op: &pb::CommitWriteOp,
-) -> Ruling<Vec<Range<u64>>> {
+/// How a commit fits among the changes that came after its data.
+pub struct Fit {
+    /// The commit leaves these ranges of the file as they are.
+    pub kept: Vec<Range<u64>>,
+    /// The file gets at least this size, also if the last bytes of the commit give way to a hole.
+    pub size_min: u64,
+}
+
+/// ESTALE if the history is too coarse to tell.
+pub fn fit(view: &dyn KvRead, cx: &Context<'_>, inode: &Inode, op: &pb::CommitWriteOp) -> Ruling<Fit> {
     let mut kept: Vec<_> = ranges(&op.spared).collect();
-    let Some(late) = &op.late else { return Ok(kept) };
+    let Some(late) = &op.late else { return Ok(Fit { kept, size_min: 0 }) };
     let changes = changes_after(view, cx, inode, late)?;
     let (truncations, writes): (Vec<_>, Vec<_>) = changes.into_iter().partition(Change::is_truncation);
     if let Some(end) = op.appended_at {
         // Appended data moves behind all that others have written. It stays whole, or is cut off whole.
         let cuts = truncations.iter().filter(|change| change.range.start <= end);
         return match cuts.map(|change| change.precision).min() {
-            None => Ok(kept),
+            None => Ok(Fit { kept, size_min: 0 }),
             Some(Precision::Coarse) => Err(FsErrno::Stale.into()),
-            Some(_) => Ok(Vec::from_iter(Some(0..u64::MAX))),
+            Some(_) => Ok(Fit { kept: Vec::from_iter(Some(0..u64::MAX)), size_min: 0 }),
         };
     }
     let exact = |changes: &[Change]| -> Vec<_> {
         changes.iter().filter(|change| change.precision != Precision::Coarse).map(|it| it.range.clone()).collect()
     };
+    let written = without(op.slices.iter().map(range_of), ranges(&op.spared));
+    let size_min = written.last().filter(|_| truncations.is_empty()).map_or(0, |last| last.end);
     kept.extend(exact(&truncations));
-    // In merged ranges, the client has given way byte by byte.
-    kept.extend(without(exact(&writes).into_iter(), ranges(&op.merged)));
+    kept.extend(exact(&writes));
     let laid = without(op.slices.iter().map(range_of), kept.iter().cloned());
+    // In merged ranges, the client has given way to the other changes byte by byte.
     let unmerged = without(laid.iter().cloned(), ranges(&op.merged));
     let is_unknown = truncations.iter().any(|change| touches(change, &laid))
         || writes.iter().any(|change| touches(change, &unmerged));
-    if is_unknown { Err(FsErrno::Stale.into()) } else { Ok(kept) }
+    if is_unknown { Err(FsErrno::Stale.into()) } else { Ok(Fit { kept, size_min }) }
+}
+
+/// Sorts the ranges that a commit has `laid` into the file. Its merged ranges are pages of a mapping, in which the
+/// program may have changed only some bytes.
+pub fn written_by(op: &pb::CommitWriteOp, laid: &[pb::Piece]) -> Written {
+    let exact = without(laid.iter().map(range_of), ranges(&op.merged));
+    let coarse = without(laid.iter().map(range_of), exact.iter().cloned());
+    Written { exact, coarse }
 }
 
 /// The visible parts of slices outside of the `kept` ranges. Parts of one object still follow each other.

@@ -63,6 +63,7 @@ fn a_late_commit_shows_the_same_bytes_as_one_before_the_later_changes() {
         }
         fs.mutate(late(&known, vec![slice.clone()])).expect("commits");
         assert_eq!(shown(&fs, known.ino, &slice), shown(&fs, ordered, &twin), "seed {seed}");
+        assert_eq!(fs.attr(known.ino).size, fs.attr(ordered).size, "seed {seed}");
         let is_deleted = |slice: &pb::Piece| fs.deleted_slices().contains(&slice.slice_id);
         assert_eq!(is_deleted(&slice), is_deleted(&twin), "seed {seed}");
         fs.check();
@@ -153,6 +154,33 @@ fn a_merged_commit_is_refused_only_for_changes_of_the_bytes_that_it_writes() {
         assert!(result.is_err() || shown(&fs, known.ino, &op.slices[0]) == [0..20, 30..50]);
         fs.check();
     }
+}
+
+#[test]
+fn a_page_gives_way_to_a_write_but_nobody_knows_which_bytes_of_a_page_were_written() {
+    let page = |known: &pb::Attr, op| pb::CommitWriteOp {
+        ino: known.ino,
+        merged: vec![pb::ByteRange { start: 0, end: 50 }],
+        found_version: known.data_version,
+        found_size: known.size,
+        ..op
+    };
+    let mut fs = TestFs::new();
+    let known = file_of(&mut fs, "f", 100);
+    fs.write(known.ino, 10, 10).expect("writes");
+    let found = fs.getattr(known.ino).expect("is there");
+    let slice = fs.slice(0, 50);
+    fs.mutate(page(&found, late(&known, vec![slice.clone()]))).expect("commits");
+    assert_eq!(shown(&fs, known.ino, &slice), [0..10, 20..50]);
+
+    let known = fs.getattr(known.ino).expect("is there");
+    let slices = vec![fs.slice(0, 50)];
+    fs.mutate(page(&known, pb::CommitWriteOp { slices, ..Default::default() })).expect("commits");
+    for (offset, result) in [(40, Err(FsErrno::Stale)), (50, Ok(()))] {
+        let slice = fs.slice(offset, 4);
+        assert_eq!(fs.mutate(late(&known, vec![slice])).map(drop), result, "{offset}");
+    }
+    fs.check();
 }
 
 #[test]

@@ -21,12 +21,26 @@ const KEPT_EXACT: usize = 512;
 /// The older ones are joined until so many are left, if their ages allow it.
 const KEPT_COARSE: usize = 128;
 
+/// The ranges that a write has replaced.
+pub struct Written {
+    /// A program has written each byte of these.
+    pub exact: Vec<Range<u64>>,
+    /// It has changed some bytes of these, and nobody knows which.
+    pub coarse: Vec<Range<u64>>,
+}
+
+impl From<Option<Range<u64>>> for Written {
+    fn from(range: Option<Range<u64>>) -> Written {
+        Written { exact: Vec::from_iter(range), coarse: Vec::new() }
+    }
+}
+
 /// What an operation has done to the bytes of a file.
 pub enum Write {
     /// These ranges have new bytes.
-    Ranges(Vec<Range<u64>>),
+    Ranges(Written),
     /// The same for data that is ordered at an earlier time.
-    Late(Vec<Range<u64>>, Stamp),
+    Late(Written, Stamp),
     /// A fallocate has zeroed this range. None: it has only made the file longer, which changes no byte.
     Zeros(Option<Range<u64>>),
     /// The file was truncated or extended to this size.
@@ -53,13 +67,14 @@ pub fn record(
     }
     let key = keys::write_history(cx.volume, before.ino);
     let stored: Option<WriteHistory> = read::record(txn, &key)?;
-    let (ranges, time, may_grow) = match write {
-        Write::Ranges(ranges) => (joined(ranges), cx.now, true),
-        Write::Late(ranges, time) => (joined(ranges), time.min(cx.now), false),
-        Write::Zeros(range) => (Vec::from_iter(range), cx.now, false),
-        Write::Truncation(size) => (Vec::from_iter(Some(size..u64::MAX)), cx.now, false),
+    let (written, time, may_grow) = match write {
+        Write::Ranges(written) => (written, cx.now, true),
+        Write::Late(written, time) => (written, time.min(cx.now), false),
+        Write::Zeros(range) => (range.into(), cx.now, false),
+        Write::Truncation(size) => (Some(size..u64::MAX).into(), cx.now, false),
     };
-    let is_growth = may_grow && matches!(&ranges[..], [only] if only.start == before.size);
+    let ranges = joined(written.exact);
+    let is_growth = may_grow && written.coarse.is_empty() && matches!(&ranges[..], [only] if only.start == before.size);
     if is_growth && stored.is_none() {
         return Ok(());
     }
@@ -67,6 +82,9 @@ pub fn record(
     let precision = if is_growth { Precision::Growth } else { Precision::Exact };
     for range in ranges {
         push(&mut changes, Change { range, version, time, precision });
+    }
+    for range in written.coarse {
+        push(&mut changes, Change { range, version, time, precision: Precision::Coarse });
     }
     if changes.len() > CHANGES_MAX {
         thin(&mut changes, cx.now);
@@ -103,14 +121,16 @@ fn push(changes: &mut Vec<Change>, mut new: Change) {
 /// Whether `old` tells nothing that `new` does not tell.
 fn hides(new: &Change, old: &Change) -> bool {
     let covers = new.range.start <= old.range.start && old.range.end <= new.range.end;
-    covers && new.precision == Precision::Exact && new.time >= old.time
+    let are_coarse = new.precision == Precision::Coarse && old.precision == Precision::Coarse;
+    covers && (new.precision == Precision::Exact || are_coarse) && new.time >= old.time
 }
 
 /// Joins old changes with their nearest neighbours in the file. Only changes whose ages differ by less than a factor of
-/// two are joined, so an old change never looks recent.
+/// two are joined, so an old change never looks recent. Growth stays apart, because it often spans the whole file.
 fn thin(changes: &mut Vec<Change>, now: Stamp) {
     let newest = changes.split_off(changes.len() - KEPT_EXACT);
-    let class = |change: &Change| (change.is_truncation(), now.sec.saturating_sub(change.time.sec).checked_ilog2());
+    let age = |change: &Change| now.sec.saturating_sub(change.time.sec).checked_ilog2();
+    let class = |change: &Change| (change.is_truncation(), change.precision == Precision::Growth, age(change));
     changes.sort_by_key(|change| (class(change), change.range.start));
     let gap = |last: &Change, next: &Change| {
         (class(last) == class(next)).then(|| next.range.start.saturating_sub(last.range.end))

@@ -38,15 +38,17 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CommitWriteOp) ->
     let predecessors = if may_take_over { give_way::take_over(txn, cx, &inode, op)? } else { BTreeSet::new() };
     check_slices(&usage, |session| session == cx.session || predecessors.contains(&session), &op.slices)?;
     let mut slices = placed(cx, &inode, op, usage.block_bytes)?;
+    let mut size_min = inode.size;
     if is_ordered {
         give_way::check_merged(txn, cx, &inode, op)?;
-        let kept = give_way::kept_ranges(txn, cx, &inode, op)?;
-        if !kept.is_empty() {
-            slices = Cow::Owned(give_way::parts_outside(&slices, kept, usage.block_bytes));
+        let fit = give_way::fit(txn, cx, &inode, op)?;
+        size_min = size_min.max(fit.size_min);
+        if !fit.kept.is_empty() {
+            slices = Cow::Owned(give_way::parts_outside(&slices, fit.kept, usage.block_bytes));
         }
     }
     slices.iter().try_for_each(|slice| flags::check_writes(&inode, end_of(slice) - u64::from(slice.len)))?;
-    let new_size = slices.iter().map(end_of).fold(inode.size, u64::max);
+    let new_size = slices.iter().map(end_of).fold(size_min, u64::max);
     if new_size > FILE_BYTES_MAX {
         return Err(FsErrno::FBig.into());
     }
@@ -67,6 +69,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CommitWriteOp) ->
     let inode_before = inode;
     quota::count_size(txn, cx, &mut usage, &inode, new_size)?;
     lay(txn, cx, &mut usage, &mut inode, &slices)?;
+    inode.size = new_size;
     delete_unused(txn, cx, &mut usage, op, &slices)?;
     let found_version = inode.data_version;
     let times = times_of_write(cx, &inode, op);
@@ -132,10 +135,10 @@ fn delete_unused(
 
 /// The commit for the history of its file. Late data gets its own time, so the rest of that data does not give way.
 fn write_of(op: &pb::CommitWriteOp, laid: &[pb::Piece]) -> Write {
-    let ranges = laid.iter().map(give_way::range_of).collect();
+    let written = give_way::written_by(op, laid);
     match op.late {
-        Some(late) => Write::Late(ranges, late.time.unwrap_or_default().into()),
-        None => Write::Ranges(ranges),
+        Some(late) => Write::Late(written, late.time.unwrap_or_default().into()),
+        None => Write::Ranges(written),
     }
 }
 

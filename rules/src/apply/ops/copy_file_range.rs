@@ -57,7 +57,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CopyFileRangeOp) 
     }
     let version = cx.version_after(target.data_version);
     let copied = op.offset_out..op.offset_out + done;
-    write_history::record(txn, cx, &target, version, Write::Ranges(vec![copied]))?;
+    write_history::record(txn, cx, &target, version, Write::Ranges(Some(copied).into()))?;
     target.size = new_size;
     target.data_version = version;
     inode::note_write(txn, cx, &mut target, !cx.is_root())?;

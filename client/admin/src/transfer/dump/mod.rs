@@ -93,7 +93,12 @@ impl Dump {
         write_all(upkeep, volume, path, BufWriter::new(&mut copy), operator).await?;
         let whole = copy.finish().map_err(|error| spill::failed(&error))?;
         let _waiting = operator.stage("selecting the directory", None);
-        subtree::select(&whole, path, &mut output)?;
+        if subtree::select(&whole, path, &mut output)? {
+            operator.remark(
+                "the quotas of users, of groups and of the directory itself are left out: `holdfast quota list` shows \
+                 them",
+            );
+        }
         Ok(output.flush().context(WRITING)?)
     }
 }

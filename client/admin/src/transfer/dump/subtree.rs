@@ -6,6 +6,7 @@ use crate::transfer::path_search::PathSearch;
 use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_proto::ROOT_INO;
+use holdfast_proto::account::Account;
 use serde::Deserialize;
 use serde_json::Value;
 use std::fs::File;
@@ -56,9 +57,11 @@ fn each(dump: &File, mut visit: impl FnMut(&str, LineKeys) -> Result<(), ClientE
     Ok(())
 }
 
+/// Returns whether quotas that held in the directory are left out.
+///
 /// # Errors
 /// There is no such directory, or the output cannot be written.
-pub fn select(dump: &File, path: &str, output: &mut dyn Write) -> Result<(), ClientError> {
+pub fn select(dump: &File, path: &str, output: &mut dyn Write) -> Result<bool, ClientError> {
     let ((top, below), mut wanted) = (directories(dump, path)?, Bits::default());
     wanted.insert(top);
     let mut is_in_snapshot = false;
@@ -71,7 +74,10 @@ pub fn select(dump: &File, path: &str, output: &mut dyn Write) -> Result<(), Cli
         }
         Ok(())
     })?;
+    let mut drops_quotas = false;
     let mut write = |line: &str, keys: LineKeys| {
+        drops_quotas |=
+            keys.kind.is_none() && keys.quota.is_some_and(|quota| quota == top || Account::of(quota).is_some());
         let is_wanted = match (keys.ino, keys.parent) {
             (_, Some(parent)) => below.contains(parent),
             (Some(ino), None) => wanted.contains(ino),
@@ -91,7 +97,8 @@ pub fn select(dump: &File, path: &str, output: &mut dyn Write) -> Result<(), Cli
             false => Ok(()),
         }
     };
-    each(dump, |line, keys| Ok(write(line, keys).context(super::WRITING)?))
+    each(dump, |line, keys| Ok(write(line, keys).context(super::WRITING)?))?;
+    Ok(drops_quotas)
 }
 
 fn without(field: &str, line: &str) -> io::Result<String> {

@@ -65,7 +65,12 @@ async fn place(run: &Run<'_>, items: &[Item]) -> Result<BTreeSet<Bytes>, ClientE
                 let object = pb::ImportedObject { key, version, size, modified, slice_id, replaces, is_gone: false };
                 changes.entry((object.key.ends_with(b"/"), item.access(run))).or_default().push(object);
             }
-            Fate::Unchanged if metadata::adopt_access(run, item, &occupant).await? => run.count(&key, 0, Fate::Changed),
+            Fate::Unchanged
+                if metadata::adopt_access(run, item, &occupant).await?
+                    || metadata::close_as_source(run, item, &occupant).await? =>
+            {
+                run.count(&key, 0, Fate::Changed);
+            }
             fate => run.count(&key, size, fate),
         }
     }

@@ -174,6 +174,16 @@ pub(crate) async fn follow_access(run: &Run<'_>, item: &Item, occupant: &pb::Occ
     Ok(())
 }
 
+/// For an imported file or a directory that stays. Takes from the group and the others the right to read and to search,
+/// if the source gives them none. False: nothing has changed.
+pub(crate) async fn close_as_source(run: &Run<'_>, item: &Item, occupant: &pb::Occupant) -> Result<bool, ClientError> {
+    let Some((attr, source_mode)) = occupant.attr.zip(item.posix.mode) else { return Ok(false) };
+    let key = &item.entry.key;
+    let is_imported = key.ends_with(b"/") || decide::untouched(occupant, run.source_id, key).is_some();
+    let closed = !source_mode & if key.ends_with(b"/") { 0o055 } else { 0o044 };
+    Ok(is_imported && set_access(run, (attr.uid, attr.gid, attr.mode & !closed), occupant).await?)
+}
+
 /// Gives what is at a path this owner and mode. False: nothing had to change.
 async fn set_access(run: &Run<'_>, (uid, gid, mode): Access, occupant: &pb::Occupant) -> Result<bool, ClientError> {
     let differs = |attr: &pb::Attr| (attr.uid, attr.gid, attr.mode) != (uid, gid, mode);

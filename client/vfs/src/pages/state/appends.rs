@@ -28,6 +28,6 @@ impl Pages {
         if may_be_early && stall.measure(true, now) < EARLIER_REQUEST_TIMEOUT {
             return poll(now);
         }
-        Next::Done(offsets.contains(&offset))
+        Next::Done(offsets.contains(&offset) || self.append_end == Some(offset))
     }
 }

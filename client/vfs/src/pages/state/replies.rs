@@ -85,6 +85,7 @@ impl Pages {
     fn set_by_reply(&mut self, thread: u32, size: u64) {
         self.kept.lock_holder = None;
         self.append_offsets = None;
+        self.append_end = None;
         self.kept.bounds.expect_set(thread, size);
     }
 }

@@ -89,24 +89,24 @@ impl Machine {
     }
 
     pub fn link(&self) -> Arc<Link> {
-        self.server.borrow().meta.clone()
+        self.server.borrow().meta().clone()
     }
 
     /// The next server gets a copy of the notes, because the tasks of the old one cannot be killed.
     pub fn hand_over(&self) {
         let old = self.server.borrow().clone();
-        let mut parcel = old.notes.begin_parcel().expect("shared memory");
-        old.data.pack_dirty(&mut parcel);
+        let mut parcel = old.notes().begin_parcel().expect("shared memory");
+        old.data().pack_dirty(&mut parcel);
         parcel.leave().expect("shared memory");
-        let found = old.notes.read().expect("sound notes");
-        let parcel = old.notes.read_parcel(&found).expect("a sound parcel");
-        let new = start_server(old.meta.replace(), self.uplink.clone(), old.options.leases, self.deaths.clone());
-        copy_notes::<kinds::Handle>(&found, &new.notes);
-        copy_notes::<kinds::HeldLocks>(&found, &new.notes);
-        copy_notes::<kinds::Delegation>(&found, &new.notes);
-        copy_notes::<kinds::WideDelegation>(&found, &new.notes);
-        copy_notes::<kinds::SliceIds>(&found, &new.notes);
-        copy_notes::<kinds::Abandoned>(&found, &new.notes);
+        let found = old.notes().read().expect("sound notes");
+        let parcel = old.notes().read_parcel(&found).expect("a sound parcel");
+        let new = start_server(old.meta().replace(), self.uplink.clone(), old.options().leases, self.deaths.clone());
+        copy_notes::<kinds::Handle>(&found, new.notes());
+        copy_notes::<kinds::HeldLocks>(&found, new.notes());
+        copy_notes::<kinds::Delegation>(&found, new.notes());
+        copy_notes::<kinds::WideDelegation>(&found, new.notes());
+        copy_notes::<kinds::SliceIds>(&found, new.notes());
+        copy_notes::<kinds::Abandoned>(&found, new.notes());
         new.go_on(new.resume(&found, parcel.as_ref()));
         self.server.send_replace(new);
     }
