@@ -1,4 +1,5 @@
 //! Makes requests as a hostile client could send them, with any numbers and any names.
+//! Long, because it has a generator for each operation.
 
 use crate::records::number;
 use bytes::Bytes;

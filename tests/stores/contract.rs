@@ -143,7 +143,7 @@ async fn keeps_a_file(store: Arc<dyn ObjectStore>) {
     let read = other.read(&file, 0, 6_000_000).await.expect("read").concat();
     assert!(read[..1000].iter().all(|byte| *byte == 0) && read[1000..] == body[..]);
     meta.remove(Ino::new(1));
-    assert_eq!(other.reclaimer.reclaim().await, Ok(1));
+    assert_eq!(other.reclaim().await, Ok(1));
     assert_eq!(store.list("").await, Ok(vec![]));
 }
 

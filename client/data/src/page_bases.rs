@@ -29,6 +29,7 @@ pub struct Base {
     /// None: bytes of an uncommitted write(2), which replace those of other clients anyway.
     pub source: Option<Source>,
     /// The file has had these bytes since this data version. They may be stale once another client has changed it.
+    /// Without a source: the number of the dirty slice that has them.
     pub version: u64,
     epoch: DropEpoch,
 }
@@ -262,22 +263,27 @@ impl PageBases {
         self.written_back.remove(range);
     }
 
-    /// The kernel writes pages back. `dirty`: the parts of the range that had uncommitted data before. Bytes that were
-    /// written back before keep the base that they had then.
-    pub fn wrote_back(&mut self, range: Range<u64>, dirty: Ranges) {
+    /// The kernel writes pages back. `dirty`: the uncommitted slices in the range, oldest first, each with its number.
+    /// Bytes that were written back before keep the base that they had then.
+    pub fn wrote_back(&mut self, range: Range<u64>, dirty: &[(u64, Range<u64>)]) {
+        let epoch = self.epoch;
+        let own = |seq, range| Base { range, source: None, version: seq, epoch };
         for new in self.written_back.gaps(range) {
-            self.written_back.replace(Base { range: new.clone(), source: None, version: 0, epoch: self.epoch });
-            for base in dirty.gaps(new).into_iter().flat_map(|clean| self.pages.within(clean)) {
-                self.written_back.replace(base);
+            self.written_back.replace(own(0, new.clone()));
+            self.pages.within(new.clone()).for_each(|base| self.written_back.replace(base));
+            for (seq, written) in dirty {
+                overlap(written, &new).into_iter().for_each(|both| self.written_back.replace(own(*seq, both)));
             }
         }
     }
 
-    /// This mount has committed these spans, oldest first. Its pages have them, and later write-backs build on them.
-    pub fn committed(&mut self, spans: Vec<Span>, version: u64) {
+    /// This mount has committed the slices up to `through`, which have these spans, oldest first. Its pages have them.
+    /// Later write-backs build on them, unless a write(2) lies in between.
+    pub fn committed(&mut self, through: u64, spans: Vec<Span>, version: u64) {
+        let builds_on_them = |base: &Base| base.source.is_some() || base.version <= through;
         for span in spans {
-            let later: Vec<_> = self.written_back.within(span.range.clone()).map(|base| base.range).collect();
-            for range in later {
+            let later: Vec<_> = self.written_back.within(span.range.clone()).filter(builds_on_them).collect();
+            for Base { range, .. } in later {
                 self.written_back.replace(self.base_of(span.part(range), version));
             }
             self.filled(span, version);
@@ -358,11 +364,12 @@ mod tests {
     #[test]
     fn a_write_back_over_an_uncommitted_write_needs_no_base_until_that_is_committed() {
         let mut bases = filled();
-        bases.wrote_back(0..8, Ranges::from_iter(Some(0..4)));
-        bases.wrote_back(4..8, Ranges::from_iter(Some(4..8)));
+        bases.wrote_back(0..8, &[(2, 0..4)]);
+        bases.wrote_back(4..8, &[(3, 4..8)]);
+        bases.committed(1, vec![span(0, b"1234")], 5);
         assert_eq!(shown(&bases), [(0, "????".into()), (4, "efgh".into())]);
 
-        bases.committed(vec![span(0, b"WXYZ")], 5);
+        bases.committed(2, vec![span(0, b"WXYZ")], 5);
         bases.wrote(&(2..6));
         assert_eq!(shown(&bases), [(0, "WX".into()), (6, "gh".into())]);
     }
@@ -371,10 +378,10 @@ mod tests {
     fn a_drop_keeps_the_bases_of_later_fills_and_of_uncommitted_write_backs() {
         let mut bases = filled();
         let epoch = bases.begin_drop();
-        bases.wrote_back(0..2, Ranges::default());
+        bases.wrote_back(0..2, &[]);
         bases.filled(span(6, b"GH"), 6);
         bases.dropped(epoch);
-        bases.wrote_back(4..8, Ranges::default());
+        bases.wrote_back(4..8, &[]);
         assert_eq!(shown(&bases), [(0, "ab".into()), (4, "??".into()), (6, "GH".into())]);
     }
 
@@ -383,7 +390,7 @@ mod tests {
         let mut bases = filled();
         bases.filled(span(4, b"efgh"), 6);
         bases.listed(&span(0, b"ABCDEFGHIJ"), 6);
-        bases.wrote_back(0..10, Ranges::default());
+        bases.wrote_back(0..10, &[]);
         assert_eq!(shown(&bases), [(0, "abcd".into()), (4, "EFGHIJ".into())]);
     }
 

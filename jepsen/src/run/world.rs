@@ -269,9 +269,7 @@ impl World {
     }
 
     /// Removes all files, the root's extended attributes and the change log. Leaked objects stay to be counted, unless
-    /// faults excuse them.
-    ///
-    /// Returns how many objects `gc` has spared for sessions that may still come back.
+    /// faults excuse them. Returns how many objects `gc` has spared for sessions that may still come back.
     pub(crate) fn empty(&self, may_leak: bool) -> Result<u64, String> {
         for mount in self.mounts.first().into_iter().chain(&self.second) {
             let mut remove = Command::new("sh");

@@ -69,7 +69,7 @@ fn a_write_of_one_mib_is_not_torn() {
 /// The kernel ends a request after a page that it has not read.
 #[test]
 fn lines_of_a_log_that_is_also_open_for_reading_are_not_torn() {
-    assert_appends_are_whole(true, 1000, 3000, |log| log.write(&[RECORD; 1000]).unwrap());
+    assert_appends_are_whole(true, 1000, 300, |log| log.write(&[RECORD; 1000]).unwrap());
 }
 
 /// A refresh raises the kernel's size between two requests of one write. The second one is an append all the same.

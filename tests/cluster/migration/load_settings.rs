@@ -112,7 +112,7 @@ fn the_dump_of_another_release_is_loaded_and_what_it_loses_is_named() {
 
 #[test]
 fn the_dump_of_a_directory_says_that_it_leaves_quotas_out() {
-    Site::start(1).sh(r#"holdfast dump vol --path / -o first 2>said; fails 1 grep quota said
+    Site::start(1).sh(r#"holdfast dump vol --path / -o first 2>remarks; fails 1 grep quota remarks
         holdfast quota set vol --uid 7 --capacity 1G
         holdfast dump vol --path / -o second 2>&1 | grep 'quotas of users.*are left out'"#);
 }

@@ -207,11 +207,12 @@ fn no_read_returns_the_bytes_of_a_refused_write() {
     let (_server, proxy, meta) = volume_on_s3(&cluster);
     let mount = Mount::start(&meta);
     write_alone(mount.path("f"), vec![b'o'; OBJECT]);
-    proxy.inject("PUT", "", Fault::DENIED, u32::MAX);
-    assert_eq!(Job::writes(mount.path("other"), bytes(OBJECT, 1)).close(), Err(Errno::EIO));
+    proxy.inject("PUT", "", Fault::Says(403, "<Error><Code>QuotaExceeded</Code></Error>"), u32::MAX);
+    assert_eq!(Job::writes(mount.path("other"), bytes(OBJECT, 1)).close(), Err(Errno::ENOSPC));
 
     let program = Locker::new(&[&mount.path("f")]);
     program.run(|files| files[0].write_all_at(&vec![b'X'; OBJECT], 0)).expect_err("the store refuses data");
     assert_has(&mount, "f", &vec![b'o'; OBJECT]);
     proxy.heal();
+    wait_for("the other file", || File::open(mount.path("other")).and_then(|file| file.sync_all()).ok());
 }

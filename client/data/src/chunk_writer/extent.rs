@@ -16,8 +16,15 @@ impl Dirty {
 
     /// The part of each slice that lies in a range.
     pub fn within(&self, range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
-        let whole = self.slices.iter().map(|slice| slice.start()..slice.start() + u64::from(slice.len));
-        whole.filter_map(move |slice| overlap(&slice, &range))
+        self.numbered_within(range).map(|(_, part)| part)
+    }
+
+    /// The same, each with the number of its slice.
+    pub fn numbered_within(&self, range: Range<u64>) -> impl Iterator<Item = (u64, Range<u64>)> {
+        self.slices.iter().filter_map(move |slice| {
+            let whole = slice.start()..slice.start() + u64::from(slice.len);
+            Some((slice.seq, overlap(&whole, &range)?))
+        })
     }
 
     /// Where the first appended data is, and the end of what was written before it.

@@ -180,6 +180,7 @@ impl World {
 
     fn fill(&mut self, page: usize) {
         let range = wide(&(page * PAGE_BYTES..(page + 1) * PAGE_BYTES));
+        self.state.session_began(self.cluster.session());
         self.observe();
         while self.state.is_displaced() || self.state.is_unsettled(&range) {
             self.commit();
@@ -188,7 +189,10 @@ impl World {
         let committed = World::spans_of(self.cluster.slices(), range.clone());
         let spans = overlay(&range, committed, self.state.dirty().pieces(&range));
         self.state.pages_filled(&spans);
-        self.pages.insert(page, (self.bytes_of(&spans), self.state.version()));
+        // Dirty data hides the changes of others from the program.
+        let hides_rival = self.expected[page * PAGE_BYTES..][..PAGE_BYTES].iter().any(|byte| byte.rival.is_some());
+        let known = if hides_rival { 0 } else { self.state.version() };
+        self.pages.insert(page, (self.bytes_of(&spans), known));
     }
 
     /// A program stores into a mapping, and the kernel writes the whole page back.

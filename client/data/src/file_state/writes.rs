@@ -71,7 +71,8 @@ impl FileState {
             }
             WrittenBy::Mapping => {
                 let bases = self.bases.get_or_insert_default();
-                bases.wrote_back(range.clone(), self.dirty.within(range.clone()).collect());
+                let beneath: Vec<_> = self.dirty.numbered_within(range.clone()).collect();
+                bases.wrote_back(range.clone(), &beneath);
                 self.dirty.leave_room_for_patches();
             }
         }

@@ -244,8 +244,8 @@ fn written_at(cx: &Context<'_>, found_version: u64, op: &pb::CommitWriteOp) -> O
 }
 
 /// EINVAL for invalid slices: outside of their chunk or of their own data, without their checksums, named twice, only a
-/// part of their object, or numbered by a session that is not the client's own (the upper half of a slice id). So nobody
-/// can commit what another client left behind.
+/// part of their object, or numbered by a session that is not the client's own (the upper half of a slice id). So
+/// nobody can commit what another client left behind.
 fn check_slices(usage: &Usage, is_own: impl Fn(u64) -> bool, slices: &[pb::Piece]) -> Ruling<()> {
     let is_sound = |slice: &pb::Piece| {
         let hole = slice.slice_id == 0;

@@ -152,7 +152,9 @@ fn uploaded_blocks_outlive_an_outage_of_all_proxies_that_ends_the_session() {
     };
     write(before);
     wait_for("the uploads", || (scene.bucket_bytes() >= 10 * BLOCK_BYTES as u64).then_some(()));
-    scene.proxies.iter_mut().for_each(|proxy| drop(proxy.server.end(libc::SIGKILL)));
+    for proxy in &mut scene.proxies {
+        proxy.server.end(libc::SIGKILL);
+    }
     write(meanwhile);
     wait_for("the end of the session", || {
         let status = scene.admin(&["status", &scene.meta]).ok("status").stdout;
