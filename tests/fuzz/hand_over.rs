@@ -49,7 +49,18 @@ fn fill_handles(notes: &Notes, n: u64) {
         let (writes, appends, bypasses_pages) = (yes, yes, yes);
         edit.put(
             key,
-            &kinds::Handle { ino, uid, gid, writes, appends, bypasses_pages, attached_session, parent, syncs: false },
+            &kinds::Handle {
+                ino,
+                uid,
+                gid,
+                writes,
+                appends,
+                bypasses_pages,
+                attached_session,
+                parent,
+                syncs: false,
+                reads: yes,
+            },
         );
         edit.put(key, &kinds::Dir { ino, keeps_atime: yes, losses });
         edit.put(key, &kinds::Internal { text: Some(bytes.clone()), own_uid: None });

@@ -50,7 +50,7 @@ pub use prefetcher::Prefetcher;
 pub use reader::{Aim, Near};
 pub use session_id::{HasSession, SessionId};
 pub use writer::WHOLE_APPEND_BYTES_MAX;
-pub use writers::{MAPPING as MAPPING_WRITER, WrittenBy};
+pub use writers::{MAPPING as MAPPING_WRITER, Rest, WrittenBy};
 
 mod buffer_pool;
 mod chunk_writer;

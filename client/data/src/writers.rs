@@ -8,12 +8,21 @@ pub const MAPPING: u32 = u32::MAX;
 /// Further writers are unknown.
 const WRITERS_MAX: usize = 16;
 
+/// Whether the kernel sends the rest of an append in another request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rest {
+    None,
+    /// The call may be complete. Or its rest may wait for a page that a read holds.
+    Possible,
+    /// Only the death of the caller can prevent it.
+    Certain,
+}
+
 /// Where written bytes come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WrittenBy {
-    /// write(2). With `kill_priv` the commit clears set-user-ID and set-group-ID. `continues`: the kernel sends the
-    /// rest of this append in another request.
-    Call { kill_priv: bool, process: u32, continues: bool },
+    /// write(2). With `kill_priv` the commit clears set-user-ID and set-group-ID.
+    Call { kill_priv: bool, process: u32, rest: Rest },
     /// Whole pages, of which a program may have changed only some bytes.
     Mapping,
 }

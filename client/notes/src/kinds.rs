@@ -274,6 +274,9 @@ pub struct Handle {
     pub parent: u64,
     #[prost(bool, tag = 12)]
     pub syncs: bool,
+    /// Version 0.9 does not note it. Its writers that bypass the pages do not read.
+    #[prost(bool, tag = 13)]
+    pub reads: bool,
 }
 
 /// By handle: an open directory. The kernel keeps the position.

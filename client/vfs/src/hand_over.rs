@@ -47,7 +47,7 @@ impl<M: MetaApi> Vfs<M> {
         for handle in files.filter(|handle| handle.writable) {
             handle.file.may_have_written();
             // Version 0.9 notes no bases.
-            stale.extend((!handle.bypasses_pages && !handle.file.has_page_bases()).then_some(handle.ino));
+            stale.extend((handle.may_change_pages() && !handle.file.has_page_bases()).then_some(handle.ino));
         }
         for ((fh, _), kinds::Dir { ino, keeps_atime, losses }) in found.all() {
             self.files.put_dir(Fh(fh), Ino::new(ino), keeps_atime, losses);
@@ -70,7 +70,7 @@ impl<M: MetaApi> Vfs<M> {
     fn reopen(&self, fh: Fh, noted: &kinds::Handle) {
         self.inodes.opening(Ino::new(noted.ino));
         let access = Access {
-            reads: true,
+            reads: noted.reads || !noted.bypasses_pages,
             writes: noted.writes,
             appends: noted.appends,
             keeps_atime: false,
@@ -82,7 +82,7 @@ impl<M: MetaApi> Vfs<M> {
             is_inherited: true.into(),
             ..FileHandle::new(self.data.reopen(noted), Owners { uid: noted.uid, gid: noted.gid }, access, false, false)
         };
-        if handle.writable && !handle.bypasses_pages {
+        if handle.may_change_pages() {
             self.data.allow_mappings(&handle.file);
         }
         self.files.put_file(fh, handle);

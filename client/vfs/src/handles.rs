@@ -66,6 +66,7 @@ pub struct FileHandle {
     pub file: Arc<OpenFile>,
     /// User and group of the file when it was opened.
     pub owners: Owners,
+    pub readable: bool,
     pub writable: bool,
     pub appends: bool,
     /// `Access::syncs`
@@ -89,6 +90,7 @@ impl FileHandle {
             ino: file.ino,
             file,
             owners,
+            readable: access.reads,
             writable: access.writes,
             appends: access.appends,
             syncs: access.syncs,
@@ -98,6 +100,11 @@ impl FileHandle {
             is_inherited: AtomicBool::new(false),
             info: Mutex::new(None),
         }
+    }
+
+    /// Whether the kernel may have changed pages for this handle, by a write(2) or by a shared mapping.
+    pub(crate) fn may_change_pages(&self) -> bool {
+        self.writable && (self.readable || !self.bypasses_pages)
     }
 
     /// # Errors
@@ -113,6 +120,7 @@ impl FileHandle {
             ino: self.ino.get(),
             uid: self.owners.uid,
             gid: self.owners.gid,
+            reads: self.readable,
             writes: self.writable,
             appends: self.appends,
             syncs: self.syncs,

@@ -242,3 +242,28 @@ fn a_hole_stays_although_other_programs_sync_its_page() {
     });
     assert!(fs::read(&paths[1]).unwrap().iter().all(|byte| *byte == 0));
 }
+
+#[test]
+fn a_copy_into_a_page_keeps_the_stores_to_its_other_bytes() {
+    let paths = table(8, Some(0));
+    let source = paths[0].with_file_name("source");
+    fs::write(&source, [7; 100]).unwrap();
+    let mut mapping = Mapping::of(&open(&paths[0]));
+    let count_of = |mapping: &mut Mapping| u64::from_le_bytes(*mapping.bytes().first_chunk().unwrap());
+    std::thread::scope(|scope| {
+        let copier = scope.spawn(|| {
+            let source = File::open(&source).unwrap();
+            let target = File::options().write(true).open(&paths[0]).unwrap();
+            for _ in 0..50 {
+                let copied = nix::fcntl::copy_file_range(&source, Some(&mut 0), &target, Some(&mut 1000), 100);
+                assert_eq!(copied, Ok(100));
+            }
+        });
+        for count in (0u64..).take_while(|_| !copier.is_finished()) {
+            assert_eq!(count_of(&mut mapping), count);
+            mapping.bytes()[..8].copy_from_slice(&(count + 1).to_le_bytes());
+            std::thread::sleep(Duration::from_micros(200));
+        }
+    });
+    assert_eq!(mapping.bytes()[1000..1100], [7; 100]);
+}

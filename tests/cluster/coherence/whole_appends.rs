@@ -1,11 +1,12 @@
 //! One write with O_APPEND stays in one piece and in order, although its mount commits all the time and another mount
 //! appends too.
 
+use holdfast_tests::mapping::Mapping;
 use holdfast_tests::shared;
 use std::fs::{self, File};
 use std::io::{IoSlice, Write};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ fn assert_records_are_whole(segment_bytes: usize, segment_count: usize, record_c
     assert_appends_are_whole(false, segment_bytes * segment_count, record_count, append);
 }
 
-/// `reads`: the log is open for reading too, so the writes go through the kernel's pages.
+/// `reads`: the log is open for reading too, as after fopen(3) with `a+`.
 fn assert_appends_are_whole(
     reads: bool,
     record_bytes: usize,
@@ -66,10 +67,53 @@ fn a_write_of_one_mib_is_not_torn() {
     assert_appends_are_whole(false, 1 << 20, 20, move |log| log.write(&record[1..]).unwrap());
 }
 
-/// The kernel ends a request after a page that it has not read.
+/// The follower's read waits for a commit, and holds a page that the first request has made stale.
+#[test]
+fn a_follower_does_not_tear_a_write_of_one_mib() {
+    const RECORDS: usize = 60;
+    let (here, there) = shared::fresh_dir_on_both();
+    let mut log = File::options().append(true).create(true).open(here.join("f")).unwrap();
+    let mut follower = File::open(here.join("f")).unwrap();
+    let mut rival = File::options().append(true).open(there.join("f")).unwrap();
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(move || {
+            let record = vec![RECORD; (1 << 20) + 1];
+            for _ in 0..RECORDS {
+                log.write_all(&record[1..]).unwrap();
+                std::thread::sleep(Duration::from_millis(30));
+            }
+        });
+        while !writer.is_finished() {
+            std::thread::scope(|scope| {
+                scope.spawn(|| std::io::copy(&mut follower, &mut std::io::sink()).unwrap());
+                rival.write_all(&[RIVAL]).unwrap();
+                rival.sync_all().unwrap();
+            });
+        }
+    });
+    let all = fs::read(here.join("f")).unwrap();
+    assert!(all.split(|byte| *byte == RIVAL).all(|run| run.len().is_multiple_of(1 << 20)), "torn records");
+}
+
+#[test]
+fn a_descriptor_that_appends_also_reads_and_maps_its_file() {
+    let (here, there) = shared::fresh_dir_on_both();
+    let mut log = File::options().read(true).append(true).create(true).open(here.join("f")).unwrap();
+    log.write_all(b"one").unwrap();
+    let mut mapping = Mapping::of(&log);
+    mapping.bytes()[0] = b'O';
+    log.write_all(b" two").unwrap();
+    mapping.sync();
+    File::options().append(true).open(there.join("f")).unwrap().write_all(b" three").unwrap();
+    let mut read = [0; 13];
+    log.read_exact_at(&mut read, 0).unwrap();
+    assert_eq!(&read, b"One two three");
+}
+
+/// Through its pages, the kernel would end a request after one that it has not read.
 #[test]
 fn lines_of_a_log_that_is_also_open_for_reading_are_not_torn() {
-    assert_appends_are_whole(true, 1000, 300, |log| log.write(&[RECORD; 1000]).unwrap());
+    assert_appends_are_whole(true, 1000, 1000, |log| log.write(&[RECORD; 1000]).unwrap());
 }
 
 /// A refresh raises the kernel's size between two requests of one write. The second one is an append all the same.

@@ -39,7 +39,9 @@ fn a_repeated_import_closes_what_was_closed_in_the_source() {
         chmod g+w $A/all/ann/deep
         chmod 700 source/ann/deep; chmod 640 source/public; echo new >source/ann/deep/new
         holdfast import /all $FROM | grep '1 changed'
-        has '720:1000 640:0' $A/all/{ann/deep,public}"#;
+        has '720:1000 640:0' $A/all/{ann/deep,public}
+        chgrp 8 source/public; chown 9 source/ann/key; echo 2 >>source/ann/key
+        holdfast import /all $FROM; has '600:0 600:9' $A/all/{public,ann/key}"#;
     scene.sh(&format!("{FUNCTIONS}{script}"));
 }
 

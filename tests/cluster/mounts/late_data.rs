@@ -216,3 +216,31 @@ fn no_read_returns_the_bytes_of_a_refused_write() {
     proxy.heal();
     wait_for("the other file", || File::open(mount.path("other")).and_then(|file| file.sync_all()).ok());
 }
+
+/// The holders exit, and so release their lost locks, while the mount still decides whose data is fenced.
+#[test]
+fn the_exit_of_fenced_programs_costs_the_others_nothing() {
+    let cluster = one_node();
+    let meta = cluster.format("v");
+    let mount = Mount::start(&meta);
+    let other = Mount::start(&meta);
+    let locks = ["a", "b", "c", "d"];
+    let mut holders = locks.map(|name| {
+        write_alone(mount.path(name), Vec::new());
+        Holder::start(&mount.path(name), Kind::Flock)
+    });
+    holders.iter_mut().for_each(|holder| holder.wait_until_locked());
+    let names = ["w", "x", "y", "z"];
+    let jobs = names.map(|name| Job::writes(mount.path(name), bytes(OBJECT, 1)));
+    let rivals = locks.map(|name| Locker::new(&[&other.path(name)]));
+    lose_session(&cluster, &meta, &mount, || {
+        rivals.iter().for_each(|rival| rival.flock(libc::LOCK_EX).expect("locks"));
+    });
+    wait_for("the loss", || mount.log_text().contains("file lock lost").then_some(()));
+    for holder in &mut holders {
+        holder.end(libc::SIGKILL);
+    }
+
+    assert_eq!(jobs.map(Job::close), [Ok(()); 4]);
+    names.iter().for_each(|name| assert_has(&other, name, &bytes(OBJECT, 1)));
+}

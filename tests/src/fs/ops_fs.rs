@@ -263,7 +263,7 @@ impl<M: MetaApi> Fs for OpsFs<M> {
         let attr = self.opened(path, true)?;
         let file = self.data.open(&attr);
         runtime().block_on(async {
-            let by = WrittenBy::Call { kill_priv: self.user.uid != 0, process: 0, continues: false };
+            let by = WrittenBy::Call { kill_priv: self.user.uid != 0, process: 0, rest: holdfast_data::Rest::None };
             let result = self
                 .data
                 .write_payload(

@@ -150,8 +150,8 @@ impl<M: MetaApi> Committer<M> {
                     return through;
                 }
                 Err(Continuation::NextPart) => progress.await,
-                Err(Continuation::NextRequest(deadline)) => {
-                    let _ = Box::pin(tokio::time::timeout_at(deadline.into(), progress)).await;
+                Err(Continuation::NextRequest { tick, .. }) => {
+                    let _ = Box::pin(tokio::time::timeout_at(tick.into(), progress)).await;
                 }
             }
         }

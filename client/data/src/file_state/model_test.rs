@@ -172,7 +172,7 @@ impl World {
     fn write(&mut self) {
         let range = self.some_range();
         let value = self.new_value();
-        let by = WrittenBy::Call { kill_priv: false, process: PROCESS, continues: false };
+        let by = WrittenBy::Call { kill_priv: false, process: PROCESS, rest: crate::Rest::None };
         self.buffer(range.start, &vec![value; range.len()], by);
         self.set_pages(range.clone(), value);
         self.expect_own(range, value, self.state.version(), false);

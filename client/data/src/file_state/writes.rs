@@ -7,21 +7,35 @@ use crate::buffer_pool::Memory;
 use crate::chunk_writer::{Author, Foreign, Removal, UploadJob, Uploads};
 use crate::layout::{ChunkPart, chunk_start};
 use crate::session_id::SessionId;
-use crate::writers::WrittenBy;
+use crate::writers::{Rest, WrittenBy};
 use bytes::Bytes;
 use holdfast_blocks::keys::BlockName;
 use holdfast_blocks::read::Block;
 use holdfast_common::error::ClientError;
 use std::ops::Range;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// A wait for a request counts ticks, and not time. So a stall of this process uses up only one.
+const TICK: Duration = Duration::from_millis(250);
 
 /// How the write(2) of appended bytes goes on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Continuation {
     /// The writer has the next part already.
     NextPart,
-    /// The kernel sends the rest in another request. If that has not come by this time, it never will.
-    NextRequest(Instant),
+    /// The kernel sends the rest in another request. Flushes wait for it until `tick`, and then for `ticks_left` more.
+    NextRequest { tick: Instant, ticks_left: u32 },
+}
+
+impl Continuation {
+    pub fn of_rest(rest: Rest, now: impl FnOnce() -> Instant) -> Option<Continuation> {
+        let ticks_left = match rest {
+            Rest::None => return None,
+            Rest::Possible => 1,
+            Rest::Certain => 40,
+        };
+        Some(Continuation::NextRequest { tick: now() + TICK, ticks_left })
+    }
 }
 
 /// An appending write(2) has begun, and has not ended.
@@ -120,10 +134,15 @@ impl FileState {
     /// # Errors
     /// The flush must wait for the rest of an append.
     pub fn begin_seal(&mut self, now: Instant) -> Result<u64, Continuation> {
-        match self.append_hold.map(|hold| hold.continuation) {
-            None => {}
-            Some(Continuation::NextRequest(deadline)) if now >= deadline => self.append_call_ended(),
-            Some(continuation) => return Err(continuation),
+        if let Some(AppendHold { continuation, .. }) = &mut self.append_hold {
+            match *continuation {
+                Continuation::NextRequest { tick, ticks_left } if now >= tick && ticks_left > 0 => {
+                    *continuation = Continuation::NextRequest { tick: now + TICK, ticks_left: ticks_left - 1 };
+                    return Err(*continuation);
+                }
+                Continuation::NextRequest { tick, .. } if now >= tick => self.append_call_ended(),
+                waiting => return Err(waiting),
+            }
         }
         Ok(self.dirty.last_seq())
     }

@@ -14,7 +14,7 @@ use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use std::sync::Arc;
 
-const BY: WrittenBy = WrittenBy::Call { kill_priv: false, process: UNKNOWN, continues: false };
+const BY: WrittenBy = WrittenBy::Call { kill_priv: false, process: UNKNOWN, rest: crate::Rest::None };
 
 /// The data path on plain objects: without a cache on disk, a stage or a format.
 pub fn data<M: MetaApi>(meta: Arc<M>, objects: Arc<dyn ObjectStore>, config: DataConfig) -> Arc<Data<M>> {

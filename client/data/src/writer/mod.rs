@@ -36,8 +36,6 @@ const RELIEF_PAUSE: Duration = Duration::from_millis(100);
 
 /// No commit falls inside an appending write(2) of up to so many bytes.
 pub const WHOLE_APPEND_BYTES_MAX: usize = 1 << 20;
-/// Flushes wait so long for the second request of such a write. Its caller may have been done after the first.
-const NEXT_REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Lets flushes go on when an appending request has ended, in whichever way.
 struct AppendGuard<'a>(&'a Inode);
@@ -54,8 +52,8 @@ fn continuation(by: WrittenBy, end: usize, len: usize) -> Option<Continuation> {
     if end < len {
         return (len <= WHOLE_APPEND_BYTES_MAX).then_some(Continuation::NextPart);
     }
-    let deadline = || (tokio::time::Instant::now() + NEXT_REQUEST_TIMEOUT).into_std();
-    matches!(by, WrittenBy::Call { continues: true, .. }).then(|| Continuation::NextRequest(deadline()))
+    let WrittenBy::Call { rest, .. } = by else { return None };
+    Continuation::of_rest(rest, || tokio::time::Instant::now().into_std())
 }
 
 pub struct Writer<M> {

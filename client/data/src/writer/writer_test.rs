@@ -52,7 +52,7 @@ async fn a_write_that_is_cancelled_while_it_waits_leaves_no_data_and_keeps_no_me
     let (f, file) = file_that_fills_the_buffers().await;
     let cancellation = Cancellation::default();
     let cx = MutationContext { cancellation: Some(&cancellation), ..MutationContext::NONE };
-    let by = WrittenBy::Call { kill_priv: false, process: UNKNOWN, continues: false };
+    let by = WrittenBy::Call { kill_priv: false, process: UNKNOWN, rest: crate::Rest::None };
     let mut write = pin!(f.data.writer.write(cx, &file, Some(0), Bytes::from_static(&[2]).into(), by));
     assert!(write.as_mut().now_or_never().is_none());
 

@@ -123,6 +123,13 @@ impl OpenFiles {
         self.files.read().values().any(|handle| handle.ino == ino && !handle.writable && !handle.bypasses_pages)
     }
 
+    /// The handles of a file that a program can map for writing.
+    pub fn mappable_handles(&self, ino: Ino) -> Vec<Fh> {
+        let files = self.files.read();
+        let mappable = files.iter().filter(|(_, handle)| handle.ino == ino && handle.writable && handle.readable);
+        mappable.map(|(fh, _)| *fh).collect()
+    }
+
     /// The writable handles of files that were opened in this directory.
     pub(crate) fn writers_in(&self, dir: Ino) -> Vec<(Fh, Arc<FileHandle>)> {
         let files = self.files.read();

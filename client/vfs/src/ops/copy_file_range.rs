@@ -1,11 +1,13 @@
 //! copy_file_range(2): a range of a file refers to the stored data of another one. No data moves.
 
-use crate::{Caller, Fh, RequestContext, Vfs};
+use crate::pages::page_bytes;
+use crate::{Caller, Fh, FileHandle, RequestContext, Vfs};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, Op, pb};
+use std::ops::Range;
 
 /// One end of a copy.
 #[derive(Clone, Copy, Debug)]
@@ -19,7 +21,7 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// EBADF (also: the target is not open for writing), EINVAL (overlapping ranges of one file), EFBIG, ENOSPC. EIO:
-    /// earlier writes to one of the files could not be made durable.
+    /// earlier writes to one of the files could not be made durable. EXDEV: the kernel must read and write.
     pub async fn copy_file_range(
         &self,
         cx: RequestContext<'_>,
@@ -33,6 +35,9 @@ impl<M: MetaApi> Vfs<M> {
             return Err(FsErrno::BadF.into());
         }
         let replaced = to.offset..to.offset.saturating_add(len);
+        if self.pages.kernel().is_some() && self.endangers_mapping(to.fh, &target, &replaced) {
+            return Err(FsErrno::XDev.into());
+        }
         let _resizing = self.pages.resizing(target.ino).await;
         let _unrecorded = self.pages.forgetting_pages(target.ino, replaced);
         // The server knows only committed data. And earlier writes to the target must not hide the copy.
@@ -68,6 +73,20 @@ impl<M: MetaApi> Vfs<M> {
         }
         self.pages.extended(target.ino, caller.pid, if done > 0 { to.offset + done } else { 0 });
         Ok(done)
+    }
+
+    /// After a copy, the kernel discards each page that the copy touches, with all that a mapping has stored there
+    /// meanwhile. So a page that has other bytes too must be copied by a write(2), as the kernel does after EXDEV.
+    fn endangers_mapping(&self, fh: Fh, target: &FileHandle, replaced: &Range<u64>) -> bool {
+        let page = page_bytes();
+        let size = target.file.size();
+        let before = replaced.start - replaced.start % page..replaced.start.min(size);
+        let behind = replaced.end..replaced.end.checked_next_multiple_of(page).unwrap_or(0).min(size);
+        let mut neighbours = [before, behind].into_iter().filter(|bytes| !bytes.is_empty());
+        let mappers = self.files.mappable_handles(target.ino);
+        // The caller does not touch its own mapping during the call.
+        let is_alone = mappers == [fh];
+        !mappers.is_empty() && neighbours.any(|bytes| !is_alone || self.pages.may_have_pages_in(target.ino, &bytes))
     }
 
     /// One step of an operation on a range of `len` bytes. Returns how many bytes it has done.

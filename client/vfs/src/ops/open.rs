@@ -126,11 +126,13 @@ impl<M: MetaApi> Vfs<M> {
         if access.reads && access.writes && self.pages.kernel().is_some() {
             self.data.allow_mappings(&file);
         }
+        // Through its pages, the kernel would part an append in two requests.
+        let appends_directly = access.writes && access.appends && self.pages.maps_direct_files();
         let keep_cache = self.pages.open(attr.ino(), true);
         self.pages.update(attr.ino(), |pages| {
             pages.confirm_replies_to(thread);
             pages.generation = attr.generation;
-            pages.has_direct_writer |= access.bypasses_pages(is_new);
+            pages.has_direct_writer |= appends_directly || access.bypasses_pages(is_new);
         });
         let mut shown = *attr;
         self.inodes.received(&mut shown, Instant::now());
@@ -145,6 +147,7 @@ impl<M: MetaApi> Vfs<M> {
         let may_read_unseen = self.pages.may_answer_reads(attr.ino()) && !asks_for_size;
         let is_read = due && !access.keeps_atime && may_read_unseen && self.reader.note_read(&shown);
         let mut handle = FileHandle::new(file, Owners::of(attr), access, is_new, due);
+        handle.bypasses_pages |= appends_directly;
         handle.bypasses_pages |= !access.writes && self.pages.is_better_bypassed(attr.ino());
         self.mappings.guard_open(&handle);
         let bypasses_pages = handle.bypasses_pages;

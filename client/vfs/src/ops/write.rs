@@ -7,7 +7,7 @@ use crate::writer::{Closing, WriteRequest};
 use crate::{Caller, RequestContext, Route, Transfer, Vfs, WriteMode};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_data::{Payload, Scope, WHOLE_APPEND_BYTES_MAX};
+use holdfast_data::{Payload, Rest, Scope, WHOLE_APPEND_BYTES_MAX};
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use std::ops::Range;
@@ -65,9 +65,12 @@ impl<M: MetaApi> Vfs<M> {
         let _writing = self.pages.writing(handle.ino, &write);
         self.pages.record_write(handle.ino, offset, &data);
         let has_rest = if appends { self.has_rest(&write).await } else { Some(false) };
-        let continues = has_rest != Some(false);
-        let request =
-            WriteRequest { fh, handle: &handle, thread: Some(thread), offset, appends, continues, unprivileged };
+        let rest = match has_rest {
+            Some(false) => Rest::None,
+            Some(true) if route == Route::Direct => Rest::Certain,
+            Some(true) | None => Rest::Possible,
+        };
+        let request = WriteRequest { fh, handle: &handle, thread: Some(thread), offset, appends, rest, unprivileged };
         let place = self.check_and_buffer(cx, &request, data).await?;
         let len = place.end - place.start;
         let mut start = place.start;
@@ -77,7 +80,7 @@ impl<M: MetaApi> Vfs<M> {
         let syncs = is_last && mode.syncs && route == Route::Direct;
         let settles =
             is_last && appends && self.pages.is_resized_by_others(handle.ino) && self.has_paged_follower(handle.ino);
-        if continues && (syncs || settles) {
+        if rest != Rest::None && (syncs || settles) {
             handle.file.append_call_ended();
         }
         if syncs {
@@ -90,7 +93,8 @@ impl<M: MetaApi> Vfs<M> {
             // The commit may have moved the data.
             start = handle.file.size().saturating_sub(len);
         }
-        self.pages.wrote(cx, handle.ino, &Write { range: offset..offset.saturating_add(len), ..write }, start).await;
+        let taken = Write { range: offset..offset.saturating_add(len), ..write };
+        self.pages.wrote(cx, handle.ino, &taken, start, rest).await;
         Ok(len as u32)
     }
 
@@ -156,7 +160,7 @@ impl<M: MetaApi> Vfs<M> {
                 thread: None,
                 offset,
                 appends: false,
-                continues: false,
+                rest: Rest::None,
                 unprivileged: None,
             };
             self.check_and_buffer(cx, &request, part).await?;

@@ -78,7 +78,12 @@ pub(crate) fn page_bytes() -> u64 {
 }
 
 fn use_of(fh: Fh, handle: &FileHandle) -> HandleUse {
-    HandleUse { fh, writes: handle.writable, bypasses_pages: handle.bypasses_pages }
+    HandleUse {
+        fh,
+        writes: handle.writable,
+        changes_pages: handle.may_change_pages(),
+        bypasses_pages: handle.bypasses_pages,
+    }
 }
 
 impl<M: MetaApi> PageCache<M> {
@@ -256,9 +261,14 @@ impl<M: MetaApi> PageCache<M> {
         attr.size == 0 && self.table.lock().open.get(&attr.ino()).is_some_and(|pages| pages.awaits_read)
     }
 
+    /// Whether programs can map a descriptor that bypasses the pages.
+    pub(crate) fn maps_direct_files(&self) -> bool {
+        self.kernel.get().is_some_and(|kernel| kernel.maps_direct_files())
+    }
+
     /// The pages of a volatile file would not last, and a direct read does not depend on the kernel's size.
     pub(crate) fn is_better_bypassed(&self, ino: Ino) -> bool {
-        self.kernel.get().is_some_and(|kernel| kernel.maps_direct_files())
+        self.maps_direct_files()
             && (self.with(ino, |pages, _, now| pages.is_volatile(now)) == Some(true) || self.lacks_agent(ino))
     }
 

@@ -76,6 +76,8 @@ pub fn poll<T>(now: Instant) -> Next<T> {
 pub struct HandleUse {
     pub fh: Fh,
     pub writes: bool,
+    /// `FileHandle::may_change_pages`
+    pub changes_pages: bool,
     pub bypasses_pages: bool,
 }
 
@@ -219,7 +221,7 @@ impl Pages {
 
     /// Call it after `open`. `drops_pages`: the kernel drops all pages when it takes the reply.
     pub(crate) fn add_use(&mut self, handle: HandleUse, drops_pages: bool) {
-        if let Some(count) = self.count_of(handle) {
+        for count in self.counts_of(handle) {
             *count += 1;
         }
         if drops_pages {
@@ -229,20 +231,17 @@ impl Pages {
 
     /// Call it before `release`.
     pub(crate) fn remove_use(&mut self, handle: HandleUse) {
-        if let Some(count) = self.count_of(handle) {
+        for count in self.counts_of(handle) {
             *count = count.saturating_sub(1);
         }
         self.transfers.may_have_dropped |= handle.bypasses_pages;
         self.confirm_open(handle.fh);
     }
 
-    fn count_of(&mut self, handle: HandleUse) -> Option<&mut u32> {
-        match (handle.writes, handle.bypasses_pages) {
-            (true, false) => Some(&mut self.paged_writers),
-            (true, true) => Some(&mut self.direct_writers),
-            (false, true) => Some(&mut self.direct_readers),
-            (false, false) => None,
-        }
+    fn counts_of(&mut self, handle: HandleUse) -> impl Iterator<Item = &mut u32> {
+        let direct = if handle.writes { &mut self.direct_writers } else { &mut self.direct_readers };
+        let paged = handle.changes_pages.then_some(&mut self.paged_writers);
+        paged.into_iter().chain(handle.bypasses_pages.then_some(direct))
     }
 
     /// Whether a program can have a shared mapping that changes pages.

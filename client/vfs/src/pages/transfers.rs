@@ -8,7 +8,7 @@ use futures::future::join_all;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
-use holdfast_data::{OpenFile, Scope};
+use holdfast_data::{OpenFile, Rest, Scope};
 use holdfast_meta::MetaApi;
 use holdfast_notes::kinds::LastAppend;
 use holdfast_proto::FsErrno;
@@ -90,6 +90,10 @@ impl<M: MetaApi> PageCache<M> {
         self.run(ino, |pages, _, now| pages.admit_append(offset, route, &mut stall, now)).await != Some(false)
     }
 
+    pub(crate) fn may_have_pages_in(&self, ino: Ino, range: &Range<u64>) -> bool {
+        self.with(ino, |pages, _, _| pages.pages_in(range)).flatten().is_some()
+    }
+
     /// Has the kernel write back what mappings have stored in a range. Only a drop of the pages does that.
     pub(crate) async fn write_back_mapped(self: &Arc<Self>, ino: Ino, range: &Range<u64>) {
         let mapped = self.with(ino, |pages, _, _| pages.pages_in(range).filter(|_| pages.has_paged_writer()));
@@ -105,14 +109,21 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// `data` has the bytes of a write at `place`. Returns when the kernel may get the reply.
-    pub async fn wrote(self: &Arc<Self>, cx: RequestContext<'_>, ino: Ino, write: &Write, place: u64) {
+    pub async fn wrote(self: &Arc<Self>, cx: RequestContext<'_>, ino: Ino, write: &Write, place: u64, rest: Rest) {
         self.bound_bases();
         let is_repeated = cx.is_repeated();
         let stale = self.run(ino, |pages, _, _| pages.stale_after_write(write, place, is_repeated)).await;
-        if let Some(stale) = stale.filter(|stale| !stale.range.is_empty())
-            && Box::pin(self.drop_written(ino, write.route, &stale.range)).await == Some(true)
-        {
-            self.update(ino, |pages| pages.dropped(&stale.range, stale.fills_count));
+        match stale.filter(|stale| !stale.range.is_empty()) {
+            // A drop waits for the fills of its pages, and those wait for the rest of the append.
+            Some(stale) if rest == Rest::Certain => {
+                self.update(ino, |pages| pages.repeat_drop_after_next_write(stale.range.clone()));
+                let cache = self.clone();
+                task::spawn(async move { cache.drop_written(ino, Route::Direct, &stale.range).await });
+            }
+            Some(stale) if Box::pin(self.drop_written(ino, write.route, &stale.range)).await == Some(true) => {
+                self.update(ino, |pages| pages.dropped(&stale.range, stale.fills_count));
+            }
+            Some(_) | None => {}
         }
         self.with(ino, |pages, known, _| {
             pages.wrote(write, place, known);

@@ -77,7 +77,7 @@ impl<M: MetaApi> Reader<M> {
             return self.pages.fill(&handle.file, Fill { fh, thread, range: offset..end }).await;
         }
         // For other handles, the kernel asks whether the file has grown.
-        if handle.bypasses_pages && !handle.writable && end > handle.file.size() {
+        if handle.bypasses_pages && end > handle.file.size() {
             Box::pin(self.attributes.fresh_attr(&Caller::ROOT, handle.ino)).await?;
         }
         let pieces = self.data.read(&handle.file, offset, len).await;

@@ -24,7 +24,7 @@ use crate::{Caller, Fh, FileHandle, RequestContext};
 use finishes::Finishes;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_data::{Data, Payload, SessionId, Unsaved, WrittenBy};
+use holdfast_data::{Data, Payload, Rest, SessionId, Unsaved, WrittenBy};
 use holdfast_meta::MetaApi;
 use holdfast_notes::Notes;
 use holdfast_proto::limits::FILE_BYTES_MAX;
@@ -47,8 +47,7 @@ pub(crate) struct WriteRequest<'a> {
     pub thread: Option<u32>,
     pub offset: u64,
     pub appends: bool,
-    /// The kernel may send the rest of this append in another request.
-    pub continues: bool,
+    pub rest: Rest,
     /// The caller, if it lacks CAP_FSETID.
     pub unprivileged: Option<Caller>,
 }
@@ -101,7 +100,7 @@ impl<M: MetaApi> Writer<M> {
         session: Option<SessionId>,
         mut data: Payload,
     ) -> Result<Range<u64>, ClientError> {
-        let WriteRequest { handle, thread, offset, appends, continues, ref unprivileged, .. } = *request;
+        let WriteRequest { handle, thread, offset, appends, rest, ref unprivileged, .. } = *request;
         let len = data.len() as u64;
         let start = if appends { handle.file.size() } else { offset };
         if start.checked_add(len).is_none_or(|end| end > FILE_BYTES_MAX) {
@@ -119,7 +118,7 @@ impl<M: MetaApi> Writer<M> {
         let by = thread.map_or(WrittenBy::Mapping, |thread| WrittenBy::Call {
             kill_priv: unprivileged.is_some(),
             process: self.lives().process_of(thread),
-            continues: continues && fits == len,
+            rest: if fits == len { rest } else { Rest::None },
         });
         let found_place =
             self.data.write_payload(cx.mutation(session), &handle.file, (!appends).then_some(start), data, by).await?;
@@ -190,7 +189,7 @@ mod tests {
             thread: Some(0),
             offset: at.unwrap_or(0),
             appends: at.is_none(),
-            continues: false,
+            rest: Rest::None,
             unprivileged: None,
         };
         writer.buffer(RequestContext::NONE, &request, None, Bytes::from_static(b"data").into()).await

@@ -164,12 +164,15 @@ pub(crate) async fn make_directories(run: &Run<'_>, items: &[Item]) -> Result<()
 }
 
 /// For a file whose object has changed. An owner or a mode that somebody has chosen here stays, but the group and the
-/// others get no more than in the source.
+/// others get no more than in the source. A file that is not public there also follows its owner and its group.
 pub(crate) async fn follow_access(run: &Run<'_>, item: &Item, occupant: &pb::Occupant) -> Result<(), ClientError> {
     let Some(attr) = occupant.attr.filter(|_| item.has_access()) else { return Ok(()) };
     if !adopt_access(run, item, occupant).await? {
         let mode = attr.mode & (item.posix.mode.unwrap_or(attr.mode) | !0o077);
-        set_access(run, (attr.uid, attr.gid, mode), occupant).await?;
+        let is_closed = item.posix.mode.is_some_and(|mode| mode & 0o004 == 0);
+        let uid = item.posix.uid.filter(|_| is_closed).unwrap_or(attr.uid);
+        let gid = item.posix.gid.filter(|_| is_closed).unwrap_or(attr.gid);
+        set_access(run, (uid, gid, mode), occupant).await?;
     }
     Ok(())
 }
@@ -180,7 +183,10 @@ pub(crate) async fn close_as_source(run: &Run<'_>, item: &Item, occupant: &pb::O
     let Some((attr, source_mode)) = occupant.attr.zip(item.posix.mode) else { return Ok(false) };
     let key = &item.entry.key;
     let is_imported = key.ends_with(b"/") || decide::untouched(occupant, run.source_id, key).is_some();
-    let closed = !source_mode & if key.ends_with(b"/") { 0o055 } else { 0o044 };
+    // The source counts a group that is not its own among the others.
+    let has_other_group = item.posix.gid.is_some_and(|gid| gid != attr.gid);
+    let open = if has_other_group { (source_mode & 0o007) * 0o011 } else { source_mode };
+    let closed = !open & if key.ends_with(b"/") { 0o055 } else { 0o044 };
     Ok(is_imported && set_access(run, (attr.uid, attr.gid, attr.mode & !closed), occupant).await?)
 }
 

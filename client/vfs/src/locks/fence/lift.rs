@@ -53,7 +53,7 @@ impl<M: MetaApi> Fence<M> {
         let inos: BTreeSet<Ino> = if self.visible_holders(lost).await.is_some() {
             lost.mapped_files.lock().clone()
         } else {
-            let mappable = self.files.openers(|_, handle| handle.writable && !handle.bypasses_pages);
+            let mappable = self.files.openers(|_, handle| handle.may_change_pages());
             mappable.iter().map(|opener| opener.ino).collect()
         };
         inos.iter().for_each(|ino| self.pages.invalidate(*ino));

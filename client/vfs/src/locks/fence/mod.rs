@@ -18,8 +18,8 @@
 //! that no refused page comes later (`lift.rs`).
 //!
 //! An exiting holder shows no descriptors, while its lock lasts until its data is saved. That must not fence the whole
-//! mount. So if no process shows a descriptor, the last known holders count for as long as they exist. At first, those
-//! are the processes that have opened and locked the file.
+//! mount. So if no process shows a descriptor, the last known holders count for as long as they exist, and a moment
+//! longer. At first, those are the processes that have opened and locked the file.
 
 mod holders;
 mod lift;
@@ -110,6 +110,8 @@ struct Holders {
     processes: BTreeMap<u32, String>,
     /// No process shows a descriptor, so these are the last known holders. They may be exiting, or have only a mapping.
     are_presumed: bool,
+    /// Since when none of them exists any more. The kernel releases their files a moment after that.
+    ended: Option<Instant>,
 }
 
 /// The origin of a change.
@@ -363,7 +365,7 @@ impl<M: MetaApi> Fence<M> {
             let is_lost = self.table.is_lost(*ino, *owner);
             if !is_lost {
                 // No scan will come, and a change may be waiting for the first one.
-                lost.holders.send_replace(Some(Holders::default()));
+                lost.holders.send_modify(|holders| _ = holders.get_or_insert_default());
             }
             is_lost
         });

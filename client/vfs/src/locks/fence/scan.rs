@@ -16,6 +16,8 @@ use std::time::{Duration, Instant};
 const PAUSE_FACTOR: u32 = 20;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// A lock that lasts so much longer than its visible holders has a hidden one.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The log and `holdfast status` name at most so many holders.
 const NAMED_MAX: usize = 16;
 
@@ -49,7 +51,7 @@ impl Scan {
                 pids.push(pid);
             }
         }
-        Holders { processes: self.named(pids), are_presumed: true }
+        Holders { processes: self.named(pids), are_presumed: true, ended: None }
     }
 }
 
@@ -97,7 +99,11 @@ impl<M: MetaApi> Fence<M> {
         if are_presumed {
             found.extend(known.processes.keys());
         }
-        let holders = Holders { processes: scan.named(found), are_presumed };
+        let mut holders = Holders { processes: scan.named(found), are_presumed, ended: None };
+        let ended = known.ended.unwrap_or_else(Instant::now);
+        if holders.processes.is_empty() && ended.elapsed() < RELEASE_TIMEOUT {
+            holders = Holders { processes: known.processes, are_presumed, ended: Some(ended) };
+        }
         let mapped = self.files_mapped_by(inspector, scan, &holders).await;
         // Changed pages outlive their process, but not the last close of their file.
         lost.mapped_files.lock().extend(mapped);
@@ -120,7 +126,7 @@ impl<M: MetaApi> Fence<M> {
             inos.extend([descriptors, &mappings].into_iter().flatten().flat_map(ProcessFiles::mappable));
             // /proc shows no files of a protected or exiting process, so the handles that it has opened count too.
             let is_protected = matches!(descriptors, Err(Unreadable::Denied));
-            for opener in self.files.openers(|_, handle| handle.writable && !handle.bypasses_pages) {
+            for opener in self.files.openers(|_, handle| handle.may_change_pages()) {
                 if tree::is_thread_of(opener.thread, *pid) || (is_protected && !process::is_visible(opener.thread)) {
                     inos.insert(opener.ino);
                 }

@@ -89,6 +89,8 @@ pub(super) struct Transfers {
     open_writes: Vec<Range<u64>>,
     /// The open fills that wait for a smaller size. Each reads again before its reply.
     held_fills: Vec<Range<u64>>,
+    /// Pages that the last write has made stale, and whose drop it has not waited for.
+    undropped: Option<Range<u64>>,
     /// How often a fill has begun to wait.
     holds_count: u64,
     /// There was a fill since the first open.
@@ -336,7 +338,13 @@ impl Pages {
                 refilled => refilled.filter(|_| !planted(Bug::RefilledPageStays)),
             }
         };
+        let stale = stale.into_iter().chain(self.transfers.undropped.take()).reduce(hull);
         Next::Done(StalePages { range: stale.unwrap_or_default(), fills_count: self.transfers.fills_count })
+    }
+
+    /// The first request of a write(2) gets its reply before these pages are gone. The next one waits in its place.
+    pub(crate) fn repeat_drop_after_next_write(&mut self, stale: Range<u64>) {
+        self.transfers.undropped = Some(stale);
     }
 
     /// The parts of a range to drop. A drop would wait for the pages of held fills, and those may wait for the write.
