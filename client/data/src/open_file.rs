@@ -114,6 +114,11 @@ impl OpenFile {
         self.inode.state.lock().old_pages_adopted();
     }
 
+    /// As `FileState::pages_appended`.
+    pub fn pages_appended(&self, offset: u64, bytes: &[u8]) {
+        self.inode.change(|state| state.pages_appended(offset, bytes));
+    }
+
     /// Counts a read of a handle.
     pub fn count_read(&self, offset: u64, len: u32) -> Reading {
         let size = self.size();

@@ -1,7 +1,8 @@
 //! Pure: the bytes that the kernel's pages of a file had before programs stored into them, their *bases*. The kernel
 //! writes whole pages of a mapping back, so only the base tells which bytes a program has changed.
 //!
-//! Invariant: each byte of a page has a base here, or is a byte of the file's dirty data.
+//! Invariant: each byte of a page has a base here, or is a byte of dirty data that was written at its offset. Appended
+//! data tells nothing about a page: it may have bypassed the page, and its commit may move it.
 //!
 //! A fill records where its bytes came from, and a commit does so for the bytes that this mount has written. A record
 //! ends only when the kernel has dropped its page. The notes have a copy, so the next process of the mount goes on.
@@ -17,6 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 const WHOLE: Range<u64> = 0..u64::MAX;
+/// In place of a data version: the file may never have had these bytes there.
+pub const NO_VERSION: u64 = u64::MAX;
 
 /// Counts the drops of all pages that have begun. A drop removes the bases of earlier epochs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +38,11 @@ pub struct Base {
 }
 
 impl Base {
+    /// Whether the file may have other bytes. `own_since`: only this mount has changed it since that data version.
+    pub fn is_stale(&self, own_since: u64) -> bool {
+        self.version < own_since || self.version == NO_VERSION
+    }
+
     fn part(&self, range: Range<u64>) -> Base {
         let skip = range.start - self.range.start;
         let source = self.source.as_ref().map(|source| source.part(skip, range.end - range.start));
@@ -248,7 +256,7 @@ impl PageBases {
 
     /// The file has had a span since this data version. Pages with an older base keep it, and all others get this one.
     pub fn listed(&mut self, span: &Span, version: u64) {
-        let stale = self.pages.within(span.range.clone()).filter(|base| base.version < version);
+        let stale = self.pages.within(span.range.clone()).filter(|base| base.is_stale(version));
         let stale: Ranges = stale.map(|base| base.range).collect();
         stale.gaps(span.range.clone()).into_iter().for_each(|range| self.filled(span.part(range), version));
     }
@@ -263,8 +271,14 @@ impl PageBases {
         self.written_back.remove(range);
     }
 
-    /// The kernel writes pages back. `dirty`: the uncommitted slices in the range, oldest first, each with its number.
-    /// Bytes that were written back before keep the base that they had then.
+    /// An append has taken this range. The pages there keep their bytes.
+    pub fn appended(&mut self, range: Range<u64>) {
+        let bases: Vec<_> = self.pages.within(range).filter(|base| base.version != NO_VERSION).collect();
+        bases.into_iter().for_each(|base| self.pages.replace(Base { version: NO_VERSION, ..base }));
+    }
+
+    /// The kernel writes pages back. `dirty`: as `Dirty::placed_within`. Bytes that were written back before keep the
+    /// base that they had then.
     pub fn wrote_back(&mut self, range: Range<u64>, dirty: &[(u64, Range<u64>)]) {
         let epoch = self.epoch;
         let own = |seq, range| Base { range, source: None, version: seq, epoch };

@@ -43,6 +43,14 @@ pub struct Span {
 }
 
 impl Span {
+    /// The same with a copy of its bytes, so that it can outlive the memory for written data.
+    pub fn detached(mut self) -> Span {
+        if let Source::Memory(bytes) = &mut self.source {
+            *bytes = Bytes::copy_from_slice(bytes);
+        }
+        self
+    }
+
     /// Its part in a range that lies within it.
     pub fn part(&self, range: Range<u64>) -> Span {
         Span { source: self.source.part(range.start - self.range.start, range.end - range.start), range }

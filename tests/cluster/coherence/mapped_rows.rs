@@ -6,6 +6,7 @@ use holdfast_tests::mount::Mount;
 use holdfast_tests::{process, shared};
 use nix::fcntl::FallocateFlags;
 use std::fs::{self, File};
+use std::io::{Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Barrier;
@@ -252,11 +253,12 @@ fn a_copy_into_a_page_keeps_the_stores_to_its_other_bytes() {
     let count_of = |mapping: &mut Mapping| u64::from_le_bytes(*mapping.bytes().first_chunk().unwrap());
     std::thread::scope(|scope| {
         let copier = scope.spawn(|| {
-            let source = File::open(&source).unwrap();
-            let target = File::options().write(true).open(&paths[0]).unwrap();
+            let mut target = File::options().write(true).open(&paths[0]).unwrap();
             for _ in 0..50 {
-                let copied = nix::fcntl::copy_file_range(&source, Some(&mut 0), &target, Some(&mut 1000), 100);
-                assert_eq!(copied, Ok(100));
+                target.seek(SeekFrom::Start(1000)).unwrap();
+                // Between two files, this is copy_file_range(2).
+                let copied = std::io::copy(&mut File::open(&source).unwrap().take(100), &mut target);
+                assert_eq!(copied.unwrap(), 100);
             }
         });
         for count in (0u64..).take_while(|_| !copier.is_finished()) {

@@ -39,9 +39,10 @@ fn a_follower_of_a_log_on_its_own_mount_gets_no_zeros() {
 #[test]
 fn an_append_keeps_the_page_that_a_follower_has_read() {
     let (_, mount) = shared::own_volume();
-    let mut log = File::options().read(true).append(true).create(true).open(mount.path("log")).unwrap();
-    log.write_all(b"x").unwrap();
+    let mut first = File::create_new(mount.path("log")).unwrap();
+    first.write_all(b"x").unwrap();
     let follower = File::open(mount.path("log")).unwrap();
+    let mut log = File::options().read(true).append(true).open(mount.path("log")).unwrap();
     for offset in 1..30 {
         log.write_all(b"x").unwrap();
         let mut byte = [0];

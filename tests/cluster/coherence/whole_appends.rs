@@ -2,6 +2,7 @@
 //! appends too.
 
 use holdfast_tests::mapping::Mapping;
+use holdfast_tests::mount::Mount;
 use holdfast_tests::shared;
 use std::fs::{self, File};
 use std::io::{IoSlice, Write};
@@ -184,25 +185,75 @@ fn a_long_direct_write_with_rwf_append_keeps_the_order_of_its_parts() {
     }
 }
 
+/// pwritev2(2) of all bytes. Returns the errno of a failure.
+fn write_with_flag(file: &File, bytes: &[u8], offset: i64, flag: i32) -> Result<(), Option<i32>> {
+    let part = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
+    // SAFETY: the kernel only reads the bytes.
+    let written = unsafe { libc::pwritev2(file.as_raw_fd(), &raw const part, 1, offset, flag) };
+    if written == bytes.len().cast_signed() { Ok(()) } else { Err(std::io::Error::last_os_error().raw_os_error()) }
+}
+
+#[test]
+fn writes_with_rwf_append_from_two_mounts_overwrite_nothing() {
+    let (here, there) = shared::fresh_dir_on_both();
+    let logs = [File::create(here.join("f")).unwrap(), File::options().write(true).open(there.join("f")).unwrap()];
+    for (log, mark) in logs.iter().cycle().zip(b"abcdef") {
+        write_with_flag(log, &[*mark], 0, libc::RWF_APPEND).unwrap();
+        log.sync_all().unwrap();
+    }
+    assert_eq!(fs::read(here.join("f")).unwrap(), b"abcdef");
+}
+
 #[test]
 fn a_write_with_rwf_noappend_goes_to_its_offset() {
-    const RWF_NOAPPEND: i32 = 0x20;
-    let path = shared::fresh_dir().join("f");
+    let (meta, _) = shared::own_volume();
+    let mount = Mount::start_lasting(&meta, &[]);
+    let path = mount.path("f");
     fs::write(&path, "0123456789").unwrap();
     let mut log = File::options().append(true).open(&path).unwrap();
-    let write_at = |log: &File, offset| {
-        let part = libc::iovec { iov_base: b"xy".as_ptr().cast_mut().cast(), iov_len: 2 };
-        // SAFETY: the kernel only reads the bytes.
-        let written = unsafe { libc::pwritev2(log.as_raw_fd(), &raw const part, 1, offset, RWF_NOAPPEND) };
-        if written == 2 { Ok(()) } else { Err(std::io::Error::last_os_error().raw_os_error()) }
-    };
-    match write_at(&log, 1) {
+    match write_with_flag(&log, b"xy", 1, libc::RWF_NOAPPEND) {
         // Linux has the flag from 6.9 on.
         Err(Some(libc::EOPNOTSUPP)) => return,
         written => written.unwrap(),
     }
     log.set_len(4).unwrap();
-    write_at(&log, 6).unwrap();
+    write_with_flag(&log, b"xy", 6, libc::RWF_NOAPPEND).unwrap();
     log.write_all(b"end").unwrap();
-    assert_eq!(fs::read(&path).unwrap(), b"0xy3\0\0xyend");
+    mount.remount(&[]).ok("remount");
+    write_with_flag(&log, b"Z", 0, libc::RWF_NOAPPEND).unwrap();
+    assert_eq!(fs::read(&path).unwrap(), b"Zxy3\0\0xyend");
+}
+
+/// The page has zeros where this mount has appended, and the kernel writes them back with the header.
+#[test]
+fn a_mapped_header_erases_no_line_that_is_appended_to_its_page() {
+    const HEADER_BYTES: usize = 8;
+    const LINES: usize = 100;
+    let (here, there) = shared::fresh_dir_on_both();
+    let work = |slot: usize, path: &Path| {
+        let file = File::options().read(true).write(true).open(path).unwrap();
+        let mut log = File::options().append(true).open(path).unwrap();
+        let mut mapping = Mapping::of(&file);
+        for line in 1..=LINES {
+            mapping.bytes()[slot] = line as u8;
+            log.write_all(&[RECORD; 8]).unwrap();
+            match (line + slot) % 5 {
+                0 => mapping.sync(),
+                1 => log.sync_all().unwrap(),
+                _ => _ = file.metadata().unwrap(),
+            }
+        }
+        mapping.sync();
+    };
+    for round in 0..5 {
+        let paths = [&here, &there].map(|dir| dir.join(round.to_string()));
+        fs::write(&paths[0], [RECORD; HEADER_BYTES]).unwrap();
+        std::thread::scope(|scope| {
+            for (slot, path) in paths.iter().cycle().take(4).enumerate() {
+                scope.spawn(move || work(slot, path));
+            }
+        });
+        let expected = [vec![LINES as u8; 4], vec![RECORD; HEADER_BYTES - 4 + 4 * LINES * 8]].concat();
+        assert!(fs::read(&paths[0]).unwrap() == expected, "round {round}");
+    }
 }

@@ -203,18 +203,12 @@ fn the_pages_of_a_lost_session_give_way_to_a_write_that_puts_their_old_bytes_bac
 
 #[test]
 fn no_read_returns_the_bytes_of_a_refused_write() {
-    let cluster = one_node();
-    let (_server, proxy, meta) = volume_on_s3(&cluster);
-    let mount = Mount::start(&meta);
-    write_alone(mount.path("f"), vec![b'o'; OBJECT]);
-    proxy.inject("PUT", "", Fault::Says(403, "<Error><Code>QuotaExceeded</Code></Error>"), u32::MAX);
-    assert_eq!(Job::writes(mount.path("other"), bytes(OBJECT, 1)).close(), Err(Errno::ENOSPC));
-
-    let program = Locker::new(&[&mount.path("f")]);
-    program.run(|files| files[0].write_all_at(&vec![b'X'; OBJECT], 0)).expect_err("the store refuses data");
-    assert_has(&mount, "f", &vec![b'o'; OBJECT]);
-    proxy.heal();
-    wait_for("the other file", || File::open(mount.path("other")).and_then(|file| file.sync_all()).ok());
+    let mut scene = Scene::start("");
+    scene.mount("");
+    scene.sh(r#"head -c 64K /dev/zero >"$A/file"; head -c 64K /dev/urandom >new
+        exec 3<>"$A/file"; chattr +i "$A/file"
+        fails 1 bash -c 'dd if=new bs=64K >&3'; says 'not permitted'
+        cmp -n 64K "$A/file" /dev/zero"#);
 }
 
 /// The holders exit, and so release their lost locks, while the mount still decides whose data is fenced.
@@ -237,7 +231,7 @@ fn the_exit_of_fenced_programs_costs_the_others_nothing() {
         rivals.iter().for_each(|rival| rival.flock(libc::LOCK_EX).expect("locks"));
     });
     wait_for("the loss", || mount.log_text().contains("file lock lost").then_some(()));
-    for holder in &mut holders {
+    for holder in holders {
         holder.end(libc::SIGKILL);
     }
 

@@ -1,7 +1,7 @@
 //! Chooses the slices of one commit, and takes its outcome. They are always the first ones.
 
 use super::{Dirty, DirtySlice};
-use crate::read_plan::{Source, Span};
+use crate::read_plan::Span;
 use crate::session_id::SessionId;
 use bytes::Bytes;
 use holdfast_proto::limits::{CHUNK_BYTES, REQUEST_BYTES_MAX};
@@ -81,19 +81,21 @@ impl Dirty {
         batch
     }
 
-    /// The bytes of the slices up to `through`, oldest first.
-    pub fn spans_through(&self, through: u64) -> Vec<Span> {
+    /// The bytes of the slices up to `through` that are not appended, oldest first.
+    pub fn placed_through(&self, through: u64) -> Vec<Span> {
         let mut spans = Vec::new();
-        for slice in self.slices.iter().take_while(|slice| slice.seq <= through) {
+        for slice in self.slices.iter().take_while(|slice| slice.seq <= through).filter(|slice| !slice.appended) {
             slice.pieces(&(0..u64::MAX), self.block_bytes, &mut spans);
         }
-        for span in &mut spans {
-            // A copy, because the span outlives the memory for written data.
-            if let Source::Memory(bytes) = &mut span.source {
-                *bytes = Bytes::copy_from_slice(bytes);
-            }
-        }
-        spans
+        spans.into_iter().map(Span::detached).collect()
+    }
+
+    /// Lets the next commit wait for more of the last append, and returns the end of that. None: the last slice is not
+    /// appended.
+    pub fn continue_append(&mut self) -> Option<u64> {
+        let last = self.slices.back_mut().filter(|slice| slice.appended)?;
+        last.is_continued = true;
+        Some(last.start() + u64::from(last.len))
     }
 
     /// No further part of the last append comes, so a commit may end with it.

@@ -1,8 +1,14 @@
 //! Where the dirty data lies in its file.
 
-use super::Dirty;
+use super::{Dirty, DirtySlice};
 use crate::layout::overlap;
 use std::ops::Range;
+
+impl DirtySlice {
+    fn part_in(&self, range: &Range<u64>) -> Option<Range<u64>> {
+        overlap(&(self.start()..self.start() + u64::from(self.len)), range)
+    }
+}
 
 impl Dirty {
     /// End of the furthest dirty byte in the file.
@@ -16,15 +22,13 @@ impl Dirty {
 
     /// The part of each slice that lies in a range.
     pub fn within(&self, range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
-        self.numbered_within(range).map(|(_, part)| part)
+        self.slices.iter().filter_map(move |slice| slice.part_in(&range))
     }
 
-    /// The same, each with the number of its slice.
-    pub fn numbered_within(&self, range: Range<u64>) -> impl Iterator<Item = (u64, Range<u64>)> {
-        self.slices.iter().filter_map(move |slice| {
-            let whole = slice.start()..slice.start() + u64::from(slice.len);
-            Some((slice.seq, overlap(&whole, &range)?))
-        })
+    /// The same without appended slices, oldest first, and each with the number of its slice.
+    pub fn placed_within(&self, range: Range<u64>) -> impl Iterator<Item = (u64, Range<u64>)> {
+        let placed = self.slices.iter().filter(|slice| !slice.appended);
+        placed.filter_map(move |slice| Some((slice.seq, slice.part_in(&range)?)))
     }
 
     /// Where the first appended data is, and the end of what was written before it.

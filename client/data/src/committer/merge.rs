@@ -208,7 +208,7 @@ impl<M: MetaApi> Merger<M> {
         let mut conflicts = Vec::new();
         for bases in &write_backs.bases {
             let mut of_slice = Vec::new();
-            for base in bases.iter().filter(|base| base.version < write_backs.own_since) {
+            for base in bases.iter().filter(|base| base.is_stale(write_backs.own_since)) {
                 self.find_conflicts(inode, base, &mut of_slice).await?;
             }
             conflicts.extend((!of_slice.is_empty()).then_some(of_slice));

@@ -205,7 +205,7 @@ impl FileState {
     pub(super) fn slices_committed(&mut self, through: u64, is_current: bool) {
         if let Some(bases) = &mut self.bases {
             let version = if is_current { self.committed.own_since } else { 0 };
-            bases.committed(through, self.dirty.spans_through(through), version);
+            bases.committed(through, self.dirty.placed_through(through), version);
         }
         self.dirty.remove(through);
         self.slices_removed();

@@ -264,7 +264,7 @@ impl World {
         let theirs = self.committed();
         let is_late = self.state.dirty().late_of(batch).is_some();
         let mut spared = Ranges::default();
-        for base in bases.iter().filter(|base| base.version < *self.state.own_versions().start()) {
+        for base in bases.iter().filter(|base| base.is_stale(*self.state.own_versions().start())) {
             let span = Span { range: base.range.clone(), source: base.source.clone().expect("a source") };
             for (at, old) in base.range.clone().zip(self.bytes_of(&[span])) {
                 if keeps_theirs(ours[at as usize], old, theirs[at as usize], is_late) {

@@ -140,5 +140,8 @@ impl FileState {
             }
         }
         self.slices_removed();
+        if self.is_open() {
+            self.await_rest_of_append(now);
+        }
     }
 }

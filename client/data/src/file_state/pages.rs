@@ -3,9 +3,10 @@
 //! Invariant: no page of such a file reaches the kernel without a record of what it had.
 
 use super::FileState;
-use crate::page_bases::{Base, DropEpoch, PageBases};
+use crate::page_bases::{Base, DropEpoch, NO_VERSION, PageBases};
 use crate::ranges::Ranges;
-use crate::read_plan::{SliceMap, Span};
+use crate::read_plan::{SliceMap, Source, Span};
+use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -23,11 +24,26 @@ impl FileState {
     pub fn pages_filled(&mut self, spans: &[Span]) {
         let Some(bases) = &mut self.bases else { return };
         let Some((first, last)) = spans.first().zip(spans.last()) else { return };
-        let dirty: Ranges = self.dirty.within(first.range.start..last.range.end).collect();
+        let whole = first.range.start..last.range.end;
+        let placed: Ranges = self.dirty.placed_within(whole.clone()).map(|(_, range)| range).collect();
+        let dirty: Ranges = self.dirty.within(whole).collect();
         for span in spans {
-            for range in dirty.gaps(span.range.clone()) {
-                bases.filled(span.part(range), self.committed.own_since);
+            for range in placed.gaps(span.range.clone()) {
+                for appended in dirty.within(range.clone()) {
+                    bases.filled(span.part(appended).detached(), NO_VERSION);
+                }
+                for clean in dirty.gaps(range) {
+                    bases.filled(span.part(clean), self.committed.own_since);
+                }
             }
+        }
+    }
+
+    /// The kernel has copied the bytes of an append into its pages, at the offset where it believes the file to end.
+    pub fn pages_appended(&mut self, offset: u64, bytes: &[u8]) {
+        if let Some(bases) = &mut self.bases {
+            let source = Source::Memory(Bytes::copy_from_slice(bytes));
+            bases.filled(Span { range: offset..offset + bytes.len() as u64, source }, NO_VERSION);
         }
     }
 
@@ -65,7 +81,7 @@ impl FileState {
 
     /// Whether a write-back in this range came from a page that may lack a commit of another client.
     pub fn has_stale_write_backs(&self, range: Range<u64>) -> bool {
-        self.write_back_bases(range).iter().any(|base| base.version < self.committed.own_since)
+        self.write_back_bases(range).iter().any(|base| base.is_stale(self.committed.own_since))
     }
 
     /// The cluster wants to delete these slices. Returns those that a merge may still read. Lists that show a deleted

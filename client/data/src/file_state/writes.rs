@@ -81,11 +81,15 @@ impl FileState {
         match by {
             WrittenBy::Call { kill_priv, .. } => {
                 self.kill_priv |= kill_priv;
-                self.bases.iter_mut().for_each(|bases| bases.wrote(&range));
+                match &mut self.bases {
+                    Some(bases) if appends => bases.appended(range.clone()),
+                    Some(bases) => bases.wrote(&range),
+                    None => {}
+                }
             }
             WrittenBy::Mapping => {
                 let bases = self.bases.get_or_insert_default();
-                let beneath: Vec<_> = self.dirty.numbered_within(range.clone()).collect();
+                let beneath: Vec<_> = self.dirty.placed_within(range.clone()).collect();
                 bases.wrote_back(range.clone(), &beneath);
                 self.dirty.leave_room_for_patches();
             }
@@ -110,6 +114,13 @@ impl FileState {
         let Some(hold) = &mut self.append_hold else { return size };
         hold.continuation = Continuation::NextPart;
         hold.end
+    }
+
+    /// An earlier process of the mount may have ended between two requests of an append.
+    pub(super) fn await_rest_of_append(&mut self, now: Instant) {
+        let end = self.dirty.continue_append();
+        let continuation = Continuation::of_rest(Rest::Possible, || now);
+        self.append_hold = end.zip(continuation).map(|(end, continuation)| AppendHold { end, continuation });
     }
 
     /// The writer has taken all parts of a request, or has failed.

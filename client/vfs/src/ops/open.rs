@@ -121,13 +121,19 @@ impl<M: MetaApi> Vfs<M> {
         opened
     }
 
+    /// Through its pages, the kernel parts an append in two requests, and other machines may append in between. But a
+    /// direct append drops the page that a follower here may be reading, which is the only risk while nobody else
+    /// writes.
+    fn is_better_appended_directly(&self, ino: Ino) -> bool {
+        self.pages.maps_direct_files() && (self.pages.is_resized_by_others(ino) || !self.files.has_paged_reader(ino))
+    }
+
     fn new_handle(&self, cx: RequestContext<'_>, thread: u32, attr: &pb::Attr, access: Access, is_new: bool) -> Opened {
         let file = self.data.open(attr);
         if access.reads && access.writes && self.pages.kernel().is_some() {
             self.data.allow_mappings(&file);
         }
-        // Through its pages, the kernel would part an append in two requests.
-        let appends_directly = access.writes && access.appends && self.pages.maps_direct_files();
+        let appends_directly = access.writes && access.appends && self.is_better_appended_directly(attr.ino());
         let keep_cache = self.pages.open(attr.ino(), true);
         self.pages.update(attr.ino(), |pages| {
             pages.confirm_replies_to(thread);

@@ -4,7 +4,7 @@
 use crate::pages::{Write, page_bytes};
 use crate::process::system_call::SystemCall;
 use crate::writer::{Closing, WriteRequest};
-use crate::{Caller, RequestContext, Route, Transfer, Vfs, WriteMode};
+use crate::{Caller, FileHandle, RequestContext, Route, Transfer, Vfs, WriteMode};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Payload, Rest, Scope, WHOLE_APPEND_BYTES_MAX};
@@ -60,10 +60,13 @@ impl<M: MetaApi> Vfs<M> {
         let Transfer { fh, offset, thread, route } = transfer;
         self.writer.refuse_if(Closing::RefusesWrites)?;
         let handle = self.known_file(fh).await?;
-        let appends = self.is_append(handle.ino, transfer, mode).await;
+        let appends = self.is_append(&handle, transfer, mode).await;
         let write = Write { fh, thread, route, range: offset..offset.saturating_add(data.len() as u64), appends };
         let _writing = self.pages.writing(handle.ino, &write);
         self.pages.record_write(handle.ino, offset, &data);
+        if appends && route == Route::Pages {
+            data.with(|bytes| handle.file.pages_appended(offset, bytes));
+        }
         let has_rest = if appends { self.has_rest(&write).await } else { Some(false) };
         let rest = match has_rest {
             Some(false) => Rest::None,
@@ -125,20 +128,27 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// Whether the write goes to the end of the file. Waits for the earlier requests of its system call.
-    async fn is_append(&self, ino: Ino, transfer: Transfer, mode: WriteMode) -> bool {
+    async fn is_append(&self, handle: &FileHandle, transfer: Transfer, mode: WriteMode) -> bool {
         let Transfer { offset, thread, route, .. } = transfer;
+        let ino = handle.ino;
+        let call = || self.pages.callers().system_call(thread);
         if mode.appends {
-            return self.pages.admit_append(ino, offset, route).await;
+            let opts_out = self.pages.has_unknown_end(ino) && call().await == Some(SystemCall::NoAppendByFlag);
+            return !opts_out && self.pages.admit_append(ino, offset, route).await;
         }
-        // No request tells of RWF_APPEND. The flag matters only if the kernel has a wrong end of the file.
-        if !self.pages.may_be_old_end(ino, offset) {
+        // No request tells of RWF_APPEND, and a look at each caller would be slow. So the first write of a handle at
+        // the end of the file decides whether its later ones get a look.
+        let begins_new_file = handle.is_creator && offset == 0;
+        let is_suspect = match handle.uses_append_flag.get() {
+            Some(uses_flag) => *uses_flag,
+            None => !begins_new_file && self.pages.may_be_end(ino, offset),
+        };
+        if !is_suspect && !self.pages.may_be_old_end(ino, offset) {
             return false;
         }
-        if self.pages.callers().system_call(thread).await != Some(SystemCall::AppendByFlag) {
-            return false;
-        }
-        // The earlier requests of the call may prove the kernel right. The later ones then go to their offsets at once.
-        self.pages.admit_append(ino, offset, route).await && self.pages.may_be_old_end(ino, offset)
+        let has_flag = call().await == Some(SystemCall::AppendByFlag);
+        handle.uses_append_flag.get_or_init(|| has_flag);
+        has_flag && self.pages.admit_append(ino, offset, route).await
     }
 
     /// Takes pages that a mapping has changed.

@@ -84,6 +84,16 @@ impl<M: MetaApi> PageCache<M> {
         self.with(ino, |pages, known, _| offset > known.size && pages.may_be_long(known)) == Some(true)
     }
 
+    /// Whether the kernel may take this offset for the end of a file.
+    pub(crate) fn may_be_end(&self, ino: Ino, offset: u64) -> bool {
+        self.with(ino, |pages, _, _| pages.ends().contains(&offset)) == Some(true)
+    }
+
+    /// Whether the kernel may have any size of a file, as after a hand-over.
+    pub(crate) fn has_unknown_end(&self, ino: Ino) -> bool {
+        self.with(ino, |pages, _, _| *pages.ends().end() == u64::MAX) == Some(true)
+    }
+
     /// As `Pages::admit_append`.
     pub(crate) async fn admit_append(self: &Arc<Self>, ino: Ino, offset: u64, route: Route) -> bool {
         let mut stall = Stall::default();

@@ -21,6 +21,8 @@ pub enum SystemCall {
     OfdLockWait,
     /// pwritev2(2) with RWF_APPEND.
     AppendByFlag,
+    /// pwritev2(2) with RWF_NOAPPEND.
+    NoAppendByFlag,
     /// write(2) or pwrite(2) of so many bytes.
     Write {
         len: u64,
@@ -142,6 +144,8 @@ impl Numbers {
             SystemCall::Write { len: arguments[2] }
         } else if number == self.pwritev2 && int(5) & libc::RWF_APPEND != 0 {
             SystemCall::AppendByFlag
+        } else if number == self.pwritev2 && int(5) & libc::RWF_NOAPPEND != 0 {
+            SystemCall::NoAppendByFlag
         } else if Some(number) == self.open && int(1) & NOT_READING == 0 {
             SystemCall::OpenToRead { path_address: arguments[0] }
         } else if number == self.openat && int(2) & NOT_READING == 0 {

@@ -5,6 +5,7 @@
 
 use super::bounds::Bounds;
 use super::{Next, Pages, Route, Stall, poll};
+use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 /// The requests of an asynchronous write leave the kernel together. An earlier one that is so late does not exist.
@@ -18,9 +19,14 @@ impl Pages {
         self.append_offsets = Some(min.min(*earlier.start())..=max.max(*earlier.end()));
     }
 
+    /// The offsets that the kernel may have given to an append.
+    pub(crate) fn ends(&self) -> RangeInclusive<u64> {
+        self.append_offsets.clone().unwrap_or(0..=u64::MAX)
+    }
+
     /// Whether a write with this offset is an append. Waits for the earlier requests of its system call.
     pub(crate) fn admit_append(&self, offset: u64, route: Route, stall: &mut Stall, now: Instant) -> Next<bool> {
-        let offsets = self.append_offsets.clone().unwrap_or(0..=u64::MAX);
+        let offsets = self.ends();
         if route == Route::Direct && self.transfers.is_writing_before(offset) {
             return poll(now);
         }
