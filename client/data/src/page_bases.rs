@@ -20,6 +20,8 @@ use std::ops::Range;
 const WHOLE: Range<u64> = 0..u64::MAX;
 /// In place of a data version: the file may never have had these bytes there.
 pub const NO_VERSION: u64 = u64::MAX;
+/// The same for the bytes of an append through the pages. The file gets them there, unless its commit moves them.
+pub const IF_UNMOVED: u64 = u64::MAX - 1;
 
 /// Counts the drops of all pages that have begun. A drop removes the bases of earlier epochs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,7 +42,7 @@ pub struct Base {
 impl Base {
     /// Whether the file may have other bytes. `own_since`: only this mount has changed it since that data version.
     pub fn is_stale(&self, own_since: u64) -> bool {
-        self.version < own_since || self.version == NO_VERSION
+        self.version < own_since || self.version >= IF_UNMOVED
     }
 
     fn part(&self, range: Range<u64>) -> Base {
@@ -273,8 +275,16 @@ impl PageBases {
 
     /// An append has taken this range. The pages there keep their bytes.
     pub fn appended(&mut self, range: Range<u64>) {
-        let bases: Vec<_> = self.pages.within(range).filter(|base| base.version != NO_VERSION).collect();
+        let bases: Vec<_> = self.pages.within(range).filter(|base| base.version < IF_UNMOVED).collect();
         bases.into_iter().for_each(|base| self.pages.replace(Base { version: NO_VERSION, ..base }));
+    }
+
+    /// A commit has put appended data into this range, and has not moved it.
+    pub fn append_stayed(&mut self, range: &Range<u64>, version: u64) {
+        for map in [&mut self.pages, &mut self.written_back] {
+            let bases: Vec<_> = map.within(range.clone()).filter(|base| base.version == IF_UNMOVED).collect();
+            bases.into_iter().for_each(|base| map.replace(Base { version, ..base }));
+        }
     }
 
     /// The kernel writes pages back. `dirty`: as `Dirty::placed_within`. Bytes that were written back before keep the

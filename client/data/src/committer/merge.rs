@@ -154,7 +154,9 @@ impl<M: MetaApi> Merger<M> {
                 };
                 (state.found(), write_backs)
             };
-            if write_backs.bases.iter().all(Vec::is_empty) || planted(Bug::UnmergedPage) {
+            // The bases at the place of appended data are those of later write-backs.
+            let has_pages = batch.appended_at.is_none() && write_backs.bases.iter().any(|bases| !bases.is_empty());
+            if !has_pages || planted(Bug::UnmergedPage) {
                 *merge = Merge::default();
                 return Ok(());
             }

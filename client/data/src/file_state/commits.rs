@@ -190,6 +190,9 @@ impl FileState {
             self.committed.version = attr.data_version;
             self.committed.size = attr.size;
             self.write_time.committed(attr);
+            if let Some((bases, start)) = self.bases.as_mut().zip(batch.appended_at) {
+                bases.append_stayed(&(start..attr.size), self.committed.own_since);
+            }
         } else {
             self.observed(attr, now);
         }

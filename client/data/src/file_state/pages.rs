@@ -3,7 +3,7 @@
 //! Invariant: no page of such a file reaches the kernel without a record of what it had.
 
 use super::FileState;
-use crate::page_bases::{Base, DropEpoch, NO_VERSION, PageBases};
+use crate::page_bases::{Base, DropEpoch, IF_UNMOVED, NO_VERSION, PageBases};
 use crate::ranges::Ranges;
 use crate::read_plan::{SliceMap, Source, Span};
 use bytes::Bytes;
@@ -41,9 +41,10 @@ impl FileState {
 
     /// The kernel has copied the bytes of an append into its pages, at the offset where it believes the file to end.
     pub fn pages_appended(&mut self, offset: u64, bytes: &[u8]) {
+        let version = if offset == self.size_now() { IF_UNMOVED } else { NO_VERSION };
         if let Some(bases) = &mut self.bases {
             let source = Source::Memory(Bytes::copy_from_slice(bytes));
-            bases.filled(Span { range: offset..offset + bytes.len() as u64, source }, NO_VERSION);
+            bases.filled(Span { range: offset..offset + bytes.len() as u64, source }, version);
         }
     }
 

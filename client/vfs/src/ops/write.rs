@@ -163,6 +163,8 @@ impl<M: MetaApi> Vfs<M> {
         // A mapping never extends a file, but the kernel may not know that another client has shortened it.
         let inside = handle.file.size().saturating_sub(transfer.offset).min(len);
         data.truncate(inside as usize);
+        let uncleared = data.with(|bytes| self.pages.uncleared_len(handle.ino, transfer.offset, bytes));
+        data.truncate(uncleared);
         for (offset, part) in self.pages.changed_parts(handle.ino, transfer.offset, data) {
             let request = WriteRequest {
                 fh: transfer.fh,

@@ -28,7 +28,10 @@ impl<M: MetaApi> PageCache<M> {
     pub async fn fill(self: &Arc<Self>, file: &OpenFile, fill: Fill) -> Result<Vec<Bytes>, ClientError> {
         let ino = file.ino;
         let offset = fill.range.start;
-        self.with(ino, |pages, _, _| pages.begin_fill(&fill));
+        let clearable = self.with(ino, |pages, _, _| {
+            pages.begin_fill(&fill);
+            pages.clearable_from()
+        });
         let _open = DropGuard(|| _ = self.with(ino, |pages, _, _| pages.end_fill(&fill)));
         let mut hold = Hold::default();
         let pieces = loop {
@@ -60,6 +63,10 @@ impl<M: MetaApi> PageCache<M> {
                 }
             }
         };
+        let end = offset + pieces.iter().map(|piece| piece.len() as u64).sum::<u64>();
+        if let Some((from, number)) = clearable.filter(|(from, _)| offset.max(*from) < end) {
+            self.with(ino, |pages, _, _| pages.filled_behind_size(offset.max(from)..end, number));
+        }
         self.record_pages(ino, &fill.range, &pieces);
         self.bound_bases();
         Ok(pieces)
@@ -68,6 +75,11 @@ impl<M: MetaApi> PageCache<M> {
     /// Returns when a read of `Route::Direct` may get its reply.
     pub(crate) async fn end_direct_read(self: &Arc<Self>, ino: Ino) {
         self.run(ino, |pages, _, now| pages.end_direct_read(now)).await;
+    }
+
+    /// As `Pages::uncleared_len`.
+    pub(crate) fn uncleared_len(&self, ino: Ino, offset: u64, bytes: &[u8]) -> usize {
+        self.with(ino, |pages, _, _| pages.uncleared_len(offset, bytes)).unwrap_or(bytes.len())
     }
 
     /// Commits what a mapping has changed, if munmap(2) may be waiting for it.

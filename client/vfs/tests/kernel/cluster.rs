@@ -250,7 +250,13 @@ impl MetaApi for Session {
     ) -> Result<Answer<O::Reply>, ClientError> {
         self.mutations_count.fetch_add(1, Relaxed);
         self.travel(self.pace).await;
-        let answer = self.mutate_now(creds, op.into_wire());
+        let op = op.into_wire();
+        if let pb::mutation::Op::CommitWrite(commit) = &op {
+            let slices: Vec<_> = commit.slices.iter().map(|slice| (slice.chunk_offset, slice.len)).collect();
+            let pb::CommitWriteOp { appended_at, late, spared, .. } = commit;
+            dice::trace(format_args!("commit {slices:?} at {appended_at:?} late {late:?} spared {spared:?}"));
+        }
+        let answer = self.mutate_now(creds, op);
         self.travel(self.pace).await;
         self.mutations_count.fetch_sub(1, Relaxed);
         answer

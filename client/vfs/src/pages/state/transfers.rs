@@ -91,6 +91,8 @@ pub(super) struct Transfers {
     held_fills: Vec<Range<u64>>,
     /// Pages that the last write has made stale, and whose drop it has not waited for.
     undropped: Option<Range<u64>>,
+    /// Bytes that fills have put behind the kernel's size, and the last such fill's value of `fills_count`.
+    clearable: Option<(Range<u64>, u64)>,
     /// How often a fill has begun to wait.
     holds_count: u64,
     /// There was a fill since the first open.
@@ -181,6 +183,8 @@ impl Pages {
 
     /// The kernel has dropped these pages. `fills_count`: as of the beginning of the drop.
     pub fn dropped(&mut self, range: &Range<u64>, fills_count: u64) {
+        let covers = |bytes: &Range<u64>| range.start <= bytes.start && bytes.end <= range.end;
+        self.transfers.clearable.take_if(|(bytes, number)| covers(bytes) && *number <= fills_count);
         if *range == WHOLE {
             self.transfers.fills.retain(|(number, _)| *number > fills_count);
         }
@@ -206,6 +210,27 @@ impl Pages {
         }
         fills.push((*fills_count, fill.clone()));
         open_fills.push(fill.range.clone());
+    }
+
+    /// For a fill that has just begun: from which offset its bytes may lie behind the kernel's size, and its number.
+    pub(crate) fn clearable_from(&self) -> (u64, u64) {
+        let size = if self.has_direct_writer { self.kept.bounds.min } else { self.gap.unwrap_or(self.size) };
+        (size, self.transfers.fills_count)
+    }
+
+    /// The fill with this number has bytes behind the kernel's size. The kernel may clear them at any time.
+    pub(crate) fn filled_behind_size(&mut self, bytes: Range<u64>, number: u64) {
+        let (earlier, last) = self.transfers.clearable.take().unwrap_or((bytes.clone(), number));
+        self.transfers.clearable = Some((hull(earlier, bytes), last.max(number)));
+    }
+
+    /// How many bytes of a write-back count. Zeros at its end do not, where the kernel may have made them.
+    pub(crate) fn uncleared_len(&self, offset: u64, bytes: &[u8]) -> usize {
+        let written_back = offset..offset + bytes.len() as u64;
+        let clearable = self.transfers.clearable.as_ref().and_then(|(range, _)| overlap(range, &written_back));
+        let Some(clearable) = clearable else { return bytes.len() };
+        let before_zeros = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+        before_zeros.max((clearable.start - offset) as usize)
     }
 
     pub(crate) fn end_fill(&mut self, fill: &Fill) {
