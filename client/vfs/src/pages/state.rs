@@ -150,6 +150,8 @@ pub struct Pages {
     /// How often the file is open on this mount.
     pub handles: u32,
     paged_writers: u32,
+    /// Writers that bypass the pages, and that a program can map all the same. They are `direct_writers` too.
+    direct_mappers: u32,
     direct_writers: u32,
     direct_readers: u32,
     /// Of the inode. The agent needs it for a file handle.
@@ -239,14 +241,19 @@ impl Pages {
     }
 
     fn counts_of(&mut self, handle: HandleUse) -> impl Iterator<Item = &mut u32> {
-        let direct = if handle.writes { &mut self.direct_writers } else { &mut self.direct_readers };
-        let paged = handle.changes_pages.then_some(&mut self.paged_writers);
-        paged.into_iter().chain(handle.bypasses_pages.then_some(direct))
+        let count = match (handle.writes, handle.bypasses_pages) {
+            (true, false) => Some(&mut self.paged_writers),
+            (true, true) => Some(&mut self.direct_writers),
+            (false, true) => Some(&mut self.direct_readers),
+            (false, false) => None,
+        };
+        let is_direct_mapper = handle.changes_pages && handle.bypasses_pages;
+        count.into_iter().chain(is_direct_mapper.then_some(&mut self.direct_mappers))
     }
 
     /// Whether a program can have a shared mapping that changes pages.
     pub(crate) fn has_paged_writer(&self) -> bool {
-        self.paged_writers > 0
+        self.paged_writers + self.direct_mappers > 0
     }
 
     pub(crate) fn has_bypassing_writer(&self) -> bool {
