@@ -109,7 +109,7 @@ fn data_waits_for_room_in_the_store_unless_it_is_removed_or_overwritten() {
     wait_for("room", || open.write_all(&[1]).ok());
     drop((open, emptied));
     let unmounted = wait_for("an idle mount", || Some(mount.umount()).filter(|ended| !ended.stderr.contains("busy")));
-    unmounted.refused(1, "lost");
+    unmounted.ok("data that gives way is no loss");
     let found = ["open", "emptied", "closed", "overwritten"].map(|name| fs::read(other.path(name)).unwrap());
     assert!(
         found == [vec![1; 3 * MIB + 1], vec![], vec![1; 3 * MIB], b"later".to_vec()],

@@ -65,7 +65,8 @@ fn commands_sort_on_the_disk_and_their_memory_does_not_grow() {
     let (dump, bucket) = (&*dump.to_string_lossy(), &*bucket.to_string_lossy());
     spilling(&["dump", meta, "--output", dump]).ok("dump");
     let part = spilling(&["dump", meta, "--path", "/clone"]).ok("dump").stdout;
-    assert_eq!(part.matches("\"kind\":\"file\"").count(), FILES);
+    // The first line has the kind of the store.
+    assert_eq!(part.lines().skip(1).filter(|line| line.contains("\"kind\":\"file\"")).count(), FILES);
     spilling(&["backup", meta]).ok("backup");
     spilling(&["restore", meta, "--as", "copy"]).ok("restore");
     let copy = &*cluster.meta("copy");

@@ -164,6 +164,11 @@ impl Bounds {
         self.store.is_some()
     }
 
+    /// A store waits for its page only after it has raised the size. So one that waits for this fill is done with that.
+    pub fn end_store_blocked_by(&mut self, fill: &std::ops::Range<u64>) {
+        self.store.take_if(|store| fill.contains(&store.size.saturating_sub(1)));
+    }
+
     pub fn end_store(&mut self) {
         if let Some(store) = self.store.take().filter(|store| !store.may_be_undone) {
             self.min = self.min.max(store.size);

@@ -3,6 +3,7 @@
 //! Invariant: when a write has its reply, no page has the bytes from before it. The zeros of a short fill lie
 //! behind the kernel's size.
 
+use super::blocked_write::BLOCKED_AFTER;
 use super::{Known, Next, Pages, Stall, Step, WHOLE, poll};
 use crate::Fh;
 use holdfast_proto::bugs::{Bug, planted};
@@ -214,7 +215,14 @@ impl Pages {
 
     /// For a fill that has just begun: from which offset its bytes may lie behind the kernel's size, and its number.
     pub(crate) fn clearable_from(&self) -> (u64, u64) {
-        let size = if self.has_direct_writer { self.kept.bounds.min } else { self.gap.unwrap_or(self.size) };
+        let bounds = &self.kept.bounds;
+        let size = match self.gap {
+            Some(gap) => gap,
+            None if !self.has_direct_writer || bounds.max == u64::MAX => self.size,
+            None if self.transfers.is_writing() => bounds.min,
+            // A write that has its reply has raised the size, or is about to.
+            None => bounds.under_lock().min,
+        };
         (size, self.transfers.fills_count)
     }
 
@@ -260,6 +268,9 @@ impl Pages {
     ) -> Next<ShortRead> {
         let coming = self.running.as_ref().map_or(0, |running| running.known.size);
         let is_safe = end >= self.kept.bounds.max.max(self.size).max(coming) || planted(Bug::HastyShortRead);
+        if hold.stall.total() > BLOCKED_AFTER {
+            self.kept.bounds.end_store_blocked_by(&fill.range);
+        }
         let verdict = match self.agent.has_failed(now) {
             _ if is_safe => ShortRead::Answer,
             _ if end != known.size.max(fill.range.start) => ShortRead::ReadAgain,
