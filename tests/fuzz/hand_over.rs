@@ -59,7 +59,7 @@ fn fill_handles(notes: &Notes, n: u64) {
                 attached_session,
                 parent,
                 syncs: false,
-                reads: yes,
+                reads: false,
             },
         );
         edit.put(key, &kinds::Dir { ino, keeps_atime: yes, losses });
@@ -110,7 +110,7 @@ fn fill_parcel(notes: &Notes, n: u64) {
             payload: 29,
         }];
         let (slice_id, chunk, chunk_offset, len, appended, sealed) = (n, 25, 26, 27, yes, yes);
-        let (doubt, shared, late) = (Some(28), Some(piece), Some(pb::OrderPoint { version: 30, ..Default::default() }));
+        let (doubt, shared, late) = (Some(28), Some(piece), None);
         edit.put(
             key,
             &kinds::DirtySlice { slice_id, chunk, chunk_offset, len, appended, sealed, doubt, shared, blocks, late },

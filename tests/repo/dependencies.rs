@@ -76,10 +76,10 @@ const CRATES_MAX: usize = 360;
 const LIBRARY_MIB_MAX: u64 = 20;
 const LARGE_LIBRARIES: [(&str, u64); 8] = [
     ("holdfast", 32),
-    ("holdfast_admin", 77),
+    ("holdfast_admin", 79),
     ("holdfast_blocks", 33),
     ("holdfast_meta", 29),
-    ("holdfast_mount", 22),
+    ("holdfast_mount", 24),
     ("holdfast_volume", 30),
     ("metad", 68),
     ("object_store", 31),

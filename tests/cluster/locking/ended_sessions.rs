@@ -1,7 +1,7 @@
 //! The locks and the written data of a mount whose session ends, as programs on it and on other mounts see them.
 
 use holdfast_tests::cluster::{Cluster, Shape};
-use holdfast_tests::files::write_alone;
+use holdfast_tests::files::{write_alone, write_scattered};
 use holdfast_tests::locker::Locker;
 use holdfast_tests::mapping::Mapping;
 use holdfast_tests::mount::Mount;
@@ -116,11 +116,11 @@ fn a_mapping_of_a_file_that_has_lost_data_faults_and_other_mounts_go_on() {
         let program = Locker::new(&[&mount.path(&name)]);
         let session = session_of(&cluster, &meta, &mount);
         let server = mount.serving_pid();
-        program.run(|files| files[0].write_all_at(b"new", 0)).expect("writes");
+        program.run(|files| files[0].write_all_at(b"new", 5)).expect("writes");
         process::signal(server, libc::SIGSTOP);
         let evicted = cluster.holdfast(&["cluster", "evict", &meta, &session]);
         let is_unsaved = fs::read(other.path(&name)).expect("reads") == b"old";
-        write_alone(other.path(&name), b"later".to_vec());
+        write_scattered(other.path(&name), b"later");
         process::signal(server, libc::SIGCONT);
         evicted.ok("evict");
         wait_for("a new session", || fs::write(mount.path("probe"), b"").ok());
@@ -130,5 +130,5 @@ fn a_mapping_of_a_file_that_has_lost_data_faults_and_other_mounts_go_on() {
     wait_for("a read to fail", || program.run(|files| files[0].read_exact_at(&mut [0; 3], 0)).err());
     let stored = program.run(|files| Mapping::of(&files[0]).store(b"x", 0));
     assert_eq!(stored.expect_err("the page cannot be read").raw_os_error(), Some(libc::EFAULT));
-    assert_eq!(fs::read(other.path(&name)).expect("reads"), b"later");
+    assert!(fs::read(other.path(&name)).expect("reads").starts_with(b"later\0.\0"));
 }

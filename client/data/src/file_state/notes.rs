@@ -141,7 +141,7 @@ impl FileState {
         }
         self.slices_removed();
         if self.is_open() {
-            self.await_rest_of_append(now);
+            self.expect_rest_of_append(now);
         }
     }
 }

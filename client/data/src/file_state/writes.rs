@@ -117,7 +117,7 @@ impl FileState {
     }
 
     /// An earlier process of the mount may have ended between two requests of an append.
-    pub(super) fn await_rest_of_append(&mut self, now: Instant) {
+    pub(super) fn expect_rest_of_append(&mut self, now: Instant) {
         let end = self.dirty.continue_append();
         let continuation = Continuation::of_rest(Rest::Possible, || now);
         self.append_hold = end.zip(continuation).map(|(end, continuation)| AppendHold { end, continuation });

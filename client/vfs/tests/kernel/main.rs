@@ -3,7 +3,7 @@
 //!
 //! `HOLDFAST_SEED` is the first seed, and `HOLDFAST_SEEDS` their number. A single seed that fails prints its trace.
 //!
-//! The model has points 1 to 8 that rules.md lists under "What the kernel does", and the cache of attributes. Up to three
+//! The model has points 1 to 8 of "What the kernel does" in rules.md, and the cache of attributes. Up to three
 //! mounts run on metad's state machine. A seed draws the programs and each delay. The model has neither the real
 //! `--writeback` nor faults, and has point 8 only for a file that one mount writes. jepsen's workload `bytes` and
 //! `cluster/coherence/shrinking` check the same promise on real mounts.

@@ -11,8 +11,8 @@ use crate::pages::page_bytes;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-/// A write that has not returned so long after its reply waits for a page. So does such a store.
-pub(super) const BLOCKED_AFTER: Duration = Duration::from_millis(500);
+/// A write that has not returned so long after its reply waits for a page.
+const BLOCKED_AFTER: Duration = Duration::from_millis(500);
 
 /// The last direct write that has got its reply.
 #[derive(Debug)]

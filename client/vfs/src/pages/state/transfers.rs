@@ -3,13 +3,14 @@
 //! Invariant: when a write has its reply, no page has the bytes from before it. The zeros of a short fill lie
 //! behind the kernel's size.
 
-use super::blocked_write::BLOCKED_AFTER;
 use super::{Known, Next, Pages, Stall, Step, WHOLE, poll};
 use crate::Fh;
 use holdfast_proto::bugs::{Bug, planted};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+/// A store of the size that has not ended so long after a fill of its page was held waits for that page.
+const STORE_BLOCKED_AFTER: Duration = Duration::from_millis(500);
 /// A held fill fails if the agent cannot begin for so long. The holder of the inode's lock then waits for its page.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(2);
 /// Write-backs with shorter pauses belong to one series.
@@ -268,7 +269,7 @@ impl Pages {
     ) -> Next<ShortRead> {
         let coming = self.running.as_ref().map_or(0, |running| running.known.size);
         let is_safe = end >= self.kept.bounds.max.max(self.size).max(coming) || planted(Bug::HastyShortRead);
-        if hold.stall.total() > BLOCKED_AFTER {
+        if hold.stall.total() > STORE_BLOCKED_AFTER {
             self.kept.bounds.end_store_blocked_by(&fill.range);
         }
         let verdict = match self.agent.has_failed(now) {

@@ -165,7 +165,7 @@ impl<'a> Transfer<'a> {
         for (ino, error) in flaws {
             let path = paths.iter().find(|path| path.ino == ino);
             let path = path.map_or("no name".printable(), |found| found.path.printable());
-            self.job.operator.remark(&format!("warning: cannot copy inode {ino} ({path}): {error}"));
+            self.job.operator.remark(&format!("warning: cannot copy inode {ino} (\"{path}\"): {error}"));
         }
     }
 
