@@ -2,6 +2,8 @@
 //! means what the option says: bytes, MiB, milliseconds, seconds or days. A value that people mean in two ways is
 //! refused, with both spellings.
 
+use jiff::fmt::friendly::SpanParser;
+use jiff::{Span, SpanRelativeTo};
 use parse_size::UnitSystem;
 use std::time::Duration;
 
@@ -133,11 +135,22 @@ fn whole(text: &str, unit: Duration, units: &str) -> Result<u64, String> {
 }
 
 /// Parses a time with a unit, in either case. Only M is refused: it could be a minute or a month.
-fn duration(text: &str) -> Result<Duration, String> {
-    match humantime::parse_duration(&text.to_ascii_lowercase()) {
-        Ok(duration) if !text.contains('M') => Ok(duration),
-        _ => Err(format!("\"{text}\" is not a time; write it as 500ms, 30s, 5m, 1h or 7d")),
-    }
+///
+/// # Errors
+/// What is wrong, for clap.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    let span = SpanParser::new().parse_span(text.trim().to_ascii_lowercase()).ok();
+    let is_plain = !text.contains(['M', ':']);
+    let duration = span.filter(|span| is_plain && !span.is_negative()).and_then(length_of);
+    duration.ok_or_else(|| format!("\"{text}\" is not a time; write it as 500ms, 30s, 5m, 1h or 7d"))
+}
+
+/// Months and years have their mean length: 30.44 and 365.25 days.
+fn length_of(span: Span) -> Option<Duration> {
+    let months = Duration::from_secs(2_630_016) * u32::try_from(span.get_months()).ok()?;
+    let years = Duration::from_secs(31_557_600) * u32::try_from(span.get_years()).ok()?;
+    let rest = span.years(0).months(0).to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    Some(years + months + rest.unsigned_abs())
 }
 
 /// For tables: `12.3 GiB`.
@@ -202,11 +215,13 @@ mod tests {
             ("7d", 604_800_000),
             ("7D", 604_800_000),
             ("1w", 604_800_000),
+            ("2 months", 5_260_032_000),
+            ("1y 1d", 31_644_000_000),
         ] {
             assert_eq!(whole_ms(text), Ok(ms), "{text}");
             assert_eq!(seconds(text), Ok(ms as f64 / 1000.0), "{text}");
         }
-        for text in ["", "s", "1M", "-1s", "1..5s", "soon"] {
+        for text in ["", "s", "1M", "-1s", "1..5s", "soon", "1h ago", "01:00:00"] {
             assert!(whole_ms(text).unwrap_err().contains("write it as 500ms"), "{text}");
         }
     }

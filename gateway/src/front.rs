@@ -199,7 +199,7 @@ impl Front {
     async fn pass_on(&self, aim: Aim, mut head: Parts, mut body: Body) -> S3Result<Response<Body>> {
         let boundary = form::boundary(&head.method, &head.headers);
         let kind = if boundary.is_some() { Kind::Form } else { aim.signature.kind };
-        kind.check(&aim.query, &head.headers, chrono::Utc::now().timestamp())?;
+        kind.check(&aim.query, &head.headers, jiff::Timestamp::now().as_second())?;
         let unsigned_headers = signature::may_be_unsigned(&aim.query);
         let mut asked = match boundary {
             Some(boundary) => Asked::of_form(aim.query, &head.headers, read_fields(&boundary, &mut body).await?)?,

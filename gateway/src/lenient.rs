@@ -1,7 +1,9 @@
 //! Pure: corrects the malformed headers that HTTP tells a server to accept or ignore.
 
 use crate::asked::Asked;
-use chrono::{DateTime, NaiveDateTime};
+use jiff::civil::DateTime;
+use jiff::fmt::rfc2822;
+use jiff::tz::Offset;
 use s3s::dto::{Range, Timestamp, TimestampFormat};
 
 /// A header, and its new value. None removes the header.
@@ -17,11 +19,11 @@ fn is_http_date(text: &str) -> bool {
 }
 
 fn as_http_date(text: &str) -> Option<String> {
-    let time = match DateTime::parse_from_rfc2822(text).or_else(|_| DateTime::parse_from_rfc3339(text)) {
-        Ok(time) => time.naive_utc(),
-        Err(_) => OBSOLETE_DATES.iter().find_map(|format| NaiveDateTime::parse_from_str(text, format).ok())?,
+    let time = match rfc2822::parse(text).map(|time| time.timestamp()).or_else(|_| text.parse()) {
+        Ok(time) => Offset::UTC.to_datetime(time),
+        Err(_) => OBSOLETE_DATES.iter().find_map(|format| DateTime::strptime(format, text).ok())?,
     };
-    Some(time.format("%a, %d %b %Y %T GMT").to_string()).filter(|date| is_http_date(date))
+    Some(time.strftime("%a, %d %b %Y %T GMT").to_string()).filter(|date| is_http_date(date))
 }
 
 /// The time in a header `Expires`.

@@ -2,8 +2,10 @@
 //! it must cover, and how long it is valid.
 
 use crate::asked::{Query, is_among};
-use chrono::{DateTime, NaiveDateTime};
 use hyper::header::{AUTHORIZATION, HeaderMap};
+use jiff::civil::DateTime;
+use jiff::fmt::rfc2822;
+use jiff::tz::Offset;
 use s3s::{S3Result, s3_error};
 
 /// Seconds between the time in a request and that of the gateway, as in S3.
@@ -124,6 +126,7 @@ fn is_recent(headers: &HeaderMap, now: i64) -> S3Result<()> {
 
 /// Clients write the zone as GMT, UTC or +0000.
 fn seconds_of(date: &str) -> Option<i64> {
-    let compact = || NaiveDateTime::parse_from_str(date, "%Y%m%dT%H%M%SZ").map(|time| time.and_utc().timestamp());
-    DateTime::parse_from_rfc2822(&date.replace("UTC", "GMT")).map(|time| time.timestamp()).or_else(|_| compact()).ok()
+    let compact = || Offset::UTC.to_timestamp(DateTime::strptime("%Y%m%dT%H%M%SZ", date)?);
+    let time = rfc2822::parse(&date.replace("UTC", "GMT")).map(|time| time.timestamp()).or_else(|_| compact());
+    time.ok().map(|time| time.as_second())
 }

@@ -116,8 +116,8 @@ fn request_of(client: &TcpStream) -> Option<(String, String)> {
 }
 
 fn answer(head: &str, body: &str, number: usize) -> (u16, String) {
-    let (token, end) = (format!("token-{number}"), chrono::Utc::now() + chrono::Duration::seconds(LIFE_S));
-    let keys = [("AccessKeyId", ACCESS_KEY), ("SecretAccessKey", SECRET_KEY), ("Expiration", &end.to_rfc3339())];
+    let (token, end) = (format!("token-{number}"), jiff::Timestamp::now() + jiff::SignedDuration::from_secs(LIFE_S));
+    let keys = [("AccessKeyId", ACCESS_KEY), ("SecretAccessKey", SECRET_KEY), ("Expiration", &end.to_string())];
     let has = |text: &str| head.contains(text) || body.contains(text);
     let reply = match () {
         () if number == FAILS_AT => return (500, String::new()),

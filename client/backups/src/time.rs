@@ -2,16 +2,15 @@
 //!
 //! A time without an offset is local. A time that could mean two moments is refused.
 
-use chrono::{DateTime, Local, MappedLocalTime, NaiveDate, NaiveDateTime, NaiveTime, TimeZone};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::units;
 use holdfast_proto::date::rfc3339;
-use std::ffi::CStr;
-use std::fmt::Display;
+use jiff::Timestamp;
+use jiff::civil::{Date, DateTime, Time};
+use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use std::ops::Range;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-const WITH_OFFSET: [&str; 2] = ["%Y-%m-%d %H:%M:%S%.f %#z", "%Y-%m-%d %H:%M %#z"];
 const LOCAL: [&str; 2] = ["%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%d %H:%M"];
 /// What `date` prints in English locales and with -R, and what systemd and Git print; each without its zone.
 const OF_DATE: [&str; 9] = [
@@ -36,38 +35,39 @@ pub fn parse(text: &str) -> Result<i64, ClientError> {
     if text.trim().ends_with(" ago") {
         units::refuse_months(text).map_err(ClientError::Usage)?;
     }
-    parse_in(&Local, text).or_else(|why| {
-        other_spelling(&Local, text.trim(), now(), local_zone_name)
-            .ok_or_else(|| ClientError::Usage(format!("\"{text}\" {why}")))
+    let zone = TimeZone::system();
+    parse_in(&zone, text).or_else(|why| {
+        other_spelling(&zone, text.trim(), now()).ok_or_else(|| ClientError::Usage(format!("\"{text}\" {why}")))
     })
 }
 
-/// Gives the abbreviation of a zone at a time, such as CEST.
-type ZoneName = fn(i64) -> Option<String>;
-
-fn other_spelling(zone: &impl TimeZone<Offset: Display>, text: &str, now: i64, name_at: ZoneName) -> Option<i64> {
+fn other_spelling(zone: &TimeZone, text: &str, now: i64) -> Option<i64> {
     let seconds = if let Some(age) = text.strip_suffix(" ago") {
-        now.checked_sub_unsigned(humantime::parse_duration(age).ok()?.as_secs())
+        now.checked_sub_unsigned(units::duration(age).ok()?.as_secs())
     } else if let Some(shown) = text.strip_suffix(" here)") {
         parse_in(zone, shown.split_once(" (")?.0).ok()
     } else if text.starts_with('@') {
-        in_utc(text, "@%s%.f")
+        Timestamp::strptime("@%s%.f", text).ok().map(Timestamp::as_second)
     } else {
-        of_directory(text).or_else(|| of_date(zone, text, name_at)).or_else(|| of_clock(zone, text, now))
+        of_directory(text).or_else(|| of_date(zone, text)).or_else(|| of_clock(zone, text, now))
     };
     seconds.filter(|seconds| PLAUSIBLE.contains(seconds))
 }
 
 /// The last time at which the clock has shown this.
-fn of_clock(zone: &impl TimeZone, text: &str, now: i64) -> Option<i64> {
-    let clock = ["%T", "%R"].iter().find_map(|format| NaiveTime::parse_from_str(text, format).ok())?;
-    let here = zone.timestamp_opt(now, 0).single()?.naive_local();
-    let day = if clock <= here.time() { here.date() } else { here.date().pred_opt()? };
-    zone.from_local_datetime(&day.and_time(clock)).single().map(|time| time.timestamp())
+fn of_clock(zone: &TimeZone, text: &str, now: i64) -> Option<i64> {
+    let clock = ["%T", "%R"].iter().find_map(|format| Time::strptime(format, text).ok())?;
+    let here = zone.to_datetime(Timestamp::from_second(now).ok()?);
+    let day = if clock <= here.time() { here.date() } else { here.date().yesterday().ok()? };
+    zone.to_ambiguous_timestamp(day.to_datetime(clock)).unambiguous().ok().map(Timestamp::as_second)
+}
+
+fn at_offset(local: DateTime, offset: Offset) -> Option<i64> {
+    offset.to_timestamp(local).ok().map(Timestamp::as_second)
 }
 
 fn in_utc(text: &str, format: &str) -> Option<i64> {
-    NaiveDateTime::parse_from_str(text, format).ok().map(|time| time.and_utc().timestamp())
+    at_offset(DateTime::strptime(format, text).ok()?, Offset::UTC)
 }
 
 /// The name of a snapshot, with or without its label, or of an hour in the trash.
@@ -77,20 +77,20 @@ fn of_directory(name: &str) -> Option<i64> {
 }
 
 /// An abbreviation such as CST names several zones, so it counts only if it is that of `zone`.
-fn of_date(zone: &impl TimeZone<Offset: Display>, text: &str, name_at: ZoneName) -> Option<i64> {
+fn of_date(zone: &TimeZone, text: &str) -> Option<i64> {
     let (zones, words): (Vec<&str>, Vec<&str>) = text.split_whitespace().partition(|word| is_zone(word));
     let rest = words.join(" ");
-    let local = OF_DATE.iter().find_map(|format| NaiveDateTime::parse_from_str(&rest, format).ok())?;
-    let here = zone.from_local_datetime(&local).map(|time| time.timestamp());
+    let local = OF_DATE.iter().find_map(|format| DateTime::strptime(format, &rest).ok())?;
+    let here = zone.to_ambiguous_timestamp(local);
     match zones[..] {
-        [] => here.single(),
-        ["UTC" | "GMT"] => Some(local.and_utc().timestamp()),
+        [] => here.unambiguous().ok().map(Timestamp::as_second),
+        ["UTC" | "GMT"] => at_offset(local, Offset::UTC),
         [offset] if offset.starts_with(['+', '-']) => parse_in(zone, &format!("{local} {offset}")).ok(),
         [name] => {
-            let mut times = vec![here.earliest()?, here.latest()?];
+            let mut times = vec![here.earlier().ok()?, here.later().ok()?];
             times.dedup();
-            times.retain(|time| name_at(*time).as_deref() == Some(name));
-            times.first().copied().filter(|_| times.len() == 1)
+            times.retain(|time| zone.to_datetime(*time) == local && zone.to_offset_info(*time).abbreviation() == name);
+            times.first().filter(|_| times.len() == 1).map(|time| time.as_second())
         }
         _ => None,
     }
@@ -100,56 +100,53 @@ fn is_zone(word: &str) -> bool {
     word.starts_with(['+', '-']) || (word.len() > 2 && word.bytes().all(|byte| byte.is_ascii_uppercase()))
 }
 
-/// chrono knows only the offsets of the local zone.
-fn local_zone_name(seconds: i64) -> Option<String> {
-    // SAFETY: zeroes are a valid `tm`. localtime_r fills it, and `tm_zone` then is null or a string that libc keeps.
-    unsafe {
-        let mut parts: libc::tm = std::mem::zeroed();
-        if libc::localtime_r(&seconds, &mut parts).is_null() || parts.tm_zone.is_null() {
-            return None;
-        }
-        Some(CStr::from_ptr(parts.tm_zone).to_string_lossy().into_owned())
-    }
-}
-
-fn parse_in(zone: &impl TimeZone<Offset: Display>, text: &str) -> Result<i64, String> {
+fn parse_in(zone: &TimeZone, text: &str) -> Result<i64, String> {
     let text = text.trim();
     let (date, time) = text.split_at_checked(10).unwrap_or((text, ""));
     // Without this check, 22-12-20 would be a day of the year 22.
     let is_date =
         |date: &str| date.char_indices().all(|(at, c)| if matches!(at, 4 | 7) { c == '-' } else { c.is_ascii_digit() });
-    let unclear = || "is not a time: write it as \"2026-12-17 21:00\", 2026-12-17T21:00:00+01:00 or \"10 minutes ago\"";
+    let unclear = || {
+        "is not a time: write it as \"2026-12-17 21:00\", 2026-12-17T21:00:00+01:00 or \"10 minutes ago\"".to_owned()
+    };
     if date.len() != 10 || !is_date(date) {
-        return Err(unclear().to_owned());
+        return Err(unclear());
     }
-    let whole = format!("{date} {}", time.trim_start_matches(['T', 't']));
-    if let Some(time) = WITH_OFFSET.iter().find_map(|format| DateTime::parse_from_str(&whole, format).ok()) {
-        return Ok(time.timestamp());
+    let (clock, offset) = time.split_at(time.find(['+', '-', 'Z', 'z']).unwrap_or(time.len()));
+    let whole = format!("{date} {}", clock.trim_start_matches(['T', 't']).trim());
+    let day = || Date::strptime("%Y-%m-%d", date).ok().filter(|_| time.is_empty());
+    let local = LOCAL.iter().find_map(|format| DateTime::strptime(format, &whole).ok());
+    let local = local.or_else(|| day().map(DateTime::from)).ok_or_else(unclear)?;
+    if !offset.is_empty() {
+        return format!("{local}{offset}").parse().map(Timestamp::as_second).map_err(|_| unclear());
     }
-    let day = || NaiveDate::parse_from_str(date, "%Y-%m-%d").ok().filter(|_| time.is_empty());
-    let local = LOCAL.iter().find_map(|format| NaiveDateTime::parse_from_str(&whole, format).ok());
-    let local = local.or_else(|| day().map(|day| day.and_time(NaiveTime::MIN))).ok_or_else(unclear)?;
-    match zone.from_local_datetime(&local) {
-        MappedLocalTime::Single(time) => Ok(time.timestamp()),
-        MappedLocalTime::Ambiguous(first, second) => Err(format!(
-            "was twice here, because clocks were set back: add the offset, {} or {}",
-            first.offset(),
-            second.offset()
-        )),
-        MappedLocalTime::None => Err("never was here, because clocks were set forward: choose another time".to_owned()),
+    match zone.to_ambiguous_timestamp(local).offset() {
+        AmbiguousOffset::Unambiguous { offset } => at_offset(local, offset).ok_or_else(unclear),
+        AmbiguousOffset::Fold { before, after } => {
+            let [first, second] = [before, after].map(with_minutes);
+            Err(format!("was twice here, because clocks were set back: add the offset, {first} or {second}"))
+        }
+        AmbiguousOffset::Gap { .. } => {
+            Err("never was here, because clocks were set forward: choose another time".to_owned())
+        }
     }
+}
+
+/// An offset as `+01:00`.
+fn with_minutes(offset: Offset) -> String {
+    Timestamp::UNIX_EPOCH.to_zoned(offset.to_time_zone()).strftime("%:z").to_string()
 }
 
 /// The time in UTC, as `holdfast backup --list` shows it, and the local time if that differs.
 pub fn show(seconds: i64) -> String {
-    show_in(&Local, seconds)
+    show_in(&TimeZone::system(), seconds)
 }
 
-fn show_in(zone: &impl TimeZone<Offset: Display>, seconds: i64) -> String {
+fn show_in(zone: &TimeZone, seconds: i64) -> String {
     let utc = rfc3339(seconds);
-    match zone.timestamp_opt(seconds, 0).single() {
-        Some(local) if local.naive_local() != local.naive_utc() => {
-            format!("{utc} ({} here)", local.format("%Y-%m-%d %H:%M:%S %:z"))
+    match Timestamp::from_second(seconds).map(|time| time.to_zoned(zone.clone())) {
+        Ok(local) if local.offset() != Offset::UTC => {
+            format!("{utc} ({} here)", local.strftime("%Y-%m-%d %H:%M:%S %:z"))
         }
         _ => utc,
     }
@@ -168,12 +165,15 @@ pub fn now_ms() -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use chrono::{FixedOffset, Offset, Utc};
+
+    /// Its clocks are set back from 03:00 to 02:00 on 2026-10-25, and forward on 2026-03-29.
+    fn berlin() -> TimeZone {
+        TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").expect("a zone")
+    }
 
     #[test]
     fn a_time_is_read_as_people_write_it() {
-        let berlin = FixedOffset::east_opt(3600).expect("an offset");
-        let read = |text| parse_in(&berlin, text);
+        let read = |text| parse_in(&berlin(), text);
         for text in [
             "2026-12-22T20:41:48+01:00",
             "2026-12-22T19:41:48Z",
@@ -210,8 +210,8 @@ mod tests {
 
     #[test]
     fn a_time_is_read_as_programs_print_it() {
-        let then = parse_in(&Utc, "2026-12-02 19:00").expect("a time");
-        let read = |text: &str| other_spelling(&Changing, text, then + 5400, |_| Some("CET".to_owned()));
+        let then = parse_in(&TimeZone::UTC, "2026-12-02 19:00").expect("a time");
+        let read = |text: &str| other_spelling(&berlin(), text, then + 5400);
         for text in [
             "90 minutes ago",
             "1h 30m ago",
@@ -231,8 +231,9 @@ mod tests {
         ] {
             assert_eq!(read(text), Some(then), "{text}");
         }
+        assert_eq!(read("2026-10-25 02:30 CET").map(rfc3339), Some("2026-10-25T01:30:00Z".to_owned()));
         assert_eq!(read("23:00"), Some(then - 21 * 3600), "that was yesterday");
-        for text in [format!("@{then}"), format!("@{then}.5"), show_in(&Changing, then)] {
+        for text in [format!("@{then}"), format!("@{then}.5"), show_in(&berlin(), then)] {
             assert_eq!(read(&text), Some(then), "{text}");
         }
         for text in [
@@ -244,52 +245,24 @@ mod tests {
             "Thu Dec  2 19:00:00 UTC 2026",
             "Wed Dec  2 19:00:00 CST 2026",
             "2026-10-25 02:30",
-            "2026-10-25 02:30 CET",
+            "2026-03-29 02:30 CET",
             "2026-03-29 02:30",
         ] {
             assert_eq!(read(text), None, "{text}");
         }
     }
 
-    /// A zone in which clocks are set back from 03:00 to 02:00 on 2026-10-25, and forward on 2026-03-29.
-    #[derive(Clone, Copy, Debug)]
-    struct Changing;
-
-    impl TimeZone for Changing {
-        type Offset = FixedOffset;
-        fn from_offset(_: &FixedOffset) -> Changing {
-            Changing
-        }
-        fn offset_from_local_date(&self, _: &NaiveDate) -> MappedLocalTime<FixedOffset> {
-            MappedLocalTime::None
-        }
-        fn offset_from_local_datetime(&self, local: &NaiveDateTime) -> MappedLocalTime<FixedOffset> {
-            let offset = |hours| FixedOffset::east_opt(hours * 3600).expect("an offset");
-            match local.format("%m-%d %H").to_string().as_str() {
-                "10-25 02" => MappedLocalTime::Ambiguous(offset(2), offset(1)),
-                "03-29 02" => MappedLocalTime::None,
-                _ => MappedLocalTime::Single(offset(1)),
-            }
-        }
-        fn offset_from_utc_date(&self, _: &NaiveDate) -> FixedOffset {
-            Utc.fix()
-        }
-        fn offset_from_utc_datetime(&self, _: &NaiveDateTime) -> FixedOffset {
-            FixedOffset::east_opt(3600).expect("an offset")
-        }
-    }
-
     #[test]
     fn a_time_that_was_twice_or_never_is_refused() {
-        let twice = parse_in(&Changing, "2026-10-25 02:30").expect_err("twice");
+        let twice = parse_in(&berlin(), "2026-10-25 02:30").expect_err("twice");
         assert!(twice.contains("+02:00 or +01:00"), "{twice}");
-        assert_eq!(parse_in(&Changing, "2026-10-25 02:30+02:00").map(rfc3339), Ok("2026-10-25T00:30:00Z".to_owned()));
-        assert!(parse_in(&Changing, "2026-03-29 02:30").is_err_and(|why| why.contains("never was")));
+        assert_eq!(parse_in(&berlin(), "2026-10-25 02:30+02:00").map(rfc3339), Ok("2026-10-25T00:30:00Z".to_owned()));
+        assert!(parse_in(&berlin(), "2026-03-29 02:30").is_err_and(|why| why.contains("never was")));
     }
 
     #[test]
     fn a_time_is_shown_in_utc_and_here() {
-        assert_eq!(show_in(&Utc, 0), "1970-01-01T00:00:00Z");
-        assert_eq!(show_in(&Changing, 0), "1970-01-01T00:00:00Z (1970-01-01 01:00:00 +01:00 here)");
+        assert_eq!(show_in(&TimeZone::UTC, 0), "1970-01-01T00:00:00Z");
+        assert_eq!(show_in(&berlin(), 0), "1970-01-01T00:00:00Z (1970-01-01 01:00:00 +01:00 here)");
     }
 }

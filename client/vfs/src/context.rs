@@ -2,10 +2,12 @@
 //! its changes are cancelled. It is an argument of each step that depends on it, so that no new task can lose it.
 
 use crate::process::{self, Status};
+use holdfast_common::error::ClientError;
 use holdfast_data::SessionId;
 use holdfast_meta::MutationContext;
 use holdfast_meta::cancellation::Cancellation;
 use holdfast_notes::Request;
+use holdfast_proto::FsErrno;
 use std::future::pending;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
@@ -133,6 +135,21 @@ impl<'a> RequestContext<'a> {
             () = state.wait_for(&state.has_signal) => {}
             // An earlier process of the mount may have read the interrupt. Linux before 6.9 does not send it again.
             () = signal_in_proc(thread), if self.is_repeated() => {}
+        }
+    }
+
+    /// For a check before a change. A killed caller's request ends here, so that it holds no memory in an outage.
+    ///
+    /// # Errors
+    /// Those of `check`. EIO: the caller was killed.
+    pub(crate) async fn unless_killed<T>(
+        self,
+        check: impl Future<Output = Result<T, ClientError>>,
+    ) -> Result<T, ClientError> {
+        tokio::select! {
+            biased;
+            checked = check => checked,
+            () = self.killed() => Err(FsErrno::Io.into()),
         }
     }
 

@@ -76,6 +76,7 @@ kinds! {
     VolumesUnavailable = "volumes-unavailable",
     Clock = "clock",
     NoFuse = "no-fuse",
+    KernelTimeLimit = "kernel-time-limit",
     DeadMount = "dead-mount",
     MountWaits = "mount-waits",
     MountRefused = "mount-refused",

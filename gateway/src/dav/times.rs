@@ -39,7 +39,7 @@ impl Times {
                 "Win32LastModifiedTime" => &mut times.modified,
                 _ => continue,
             };
-            *time = Some(chrono::DateTime::parse_from_rfc2822(prop.get_text()?.trim()).ok()?.timestamp());
+            *time = Some(jiff::fmt::rfc2822::parse(prop.get_text()?.trim()).ok()?.timestamp().as_second());
         }
         Some(times)
     }

@@ -2,17 +2,17 @@
 
 use crate::gateways::signatures::{Signer, bucket_of, curl, presigned};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use chrono::{TimeDelta, Utc};
 use holdfast_tests::files::write_key;
 use holdfast_tests::gateway::{ACCOUNT, Answer, Gateway};
 use holdfast_tests::{process, shared};
+use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 use std::fs;
 
 /// Posts a form that was signed so many minutes ago, for an hour and for keys that begin with "up/". Its policy allows
 /// any value in the other fields. `file`: in the syntax of curl.
 fn post(gateway: &Gateway, age: i64, fields: &[(&str, &str)], file: &str) -> Answer {
-    let then = Utc::now() - TimeDelta::minutes(age);
+    let then = Timestamp::now() - SignedDuration::from_mins(age);
     let signer = Signer::at(then);
     let credential = format!("{}/{}", ACCOUNT.0, signer.scope);
     let own =
@@ -20,7 +20,7 @@ fn post(gateway: &Gateway, age: i64, fields: &[(&str, &str)], file: &str) -> Ans
     let mut conditions = vec![json!({"bucket": bucket_of(gateway)}), json!(["starts-with", "$key", "up/"])];
     conditions.extend(own.map(|(name, value)| json!({name: value})));
     conditions.extend(fields.iter().map(|(name, _)| json!(["starts-with", format!("${name}"), ""])));
-    let expiration = (then + TimeDelta::hours(1)).format("%Y-%m-%dT%H:%M:%SZ").to_string();
+    let expiration = (then + SignedDuration::from_hours(1)).strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
     let policy = BASE64_STANDARD.encode(json!({"expiration": expiration, "conditions": conditions}).to_string());
     let signature = signer.sign(&policy);
     let signed = [("policy", policy.as_str()), ("x-amz-signature", &signature)];

@@ -2,9 +2,9 @@
 
 use aws_lc_rs::{digest, hmac};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use chrono::{DateTime, TimeDelta, Utc};
 use holdfast_tests::gateway::{ACCOUNT, Answer, Gateway};
 use holdfast_tests::{process, shared};
+use jiff::{SignedDuration, Timestamp};
 use std::fs;
 use std::process::Command;
 
@@ -29,9 +29,9 @@ pub struct Signer {
 }
 
 impl Signer {
-    pub fn at(time: DateTime<Utc>) -> Signer {
-        let scope = time.format("%Y%m%d/us-east-1/s3/aws4_request").to_string();
-        Signer { date: time.format("%Y%m%dT%H%M%SZ").to_string(), scope }
+    pub fn at(time: Timestamp) -> Signer {
+        let scope = time.strftime("%Y%m%d/us-east-1/s3/aws4_request").to_string();
+        Signer { date: time.strftime("%Y%m%dT%H%M%SZ").to_string(), scope }
     }
 
     pub fn sign(&self, text: &str) -> String {
@@ -53,7 +53,7 @@ impl Signer {
 
 /// A URL for a put. `more`: encoded parameters.
 pub fn presigned(gateway: &Gateway, key: &str, seconds: u32, more: &[&str]) -> String {
-    let signer = Signer::at(Utc::now());
+    let signer = Signer::at(Timestamp::now());
     let (scope, date) = (signer.scope.replace('/', "%2F"), &signer.date);
     let own = format!(
         "X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={}%2F{scope}&X-Amz-Date={date}&X-Amz-Expires={seconds}&\
@@ -76,7 +76,7 @@ fn sign_v2(text: &str) -> String {
 fn a_header_of_s3_that_is_not_signed_is_refused() {
     let (meta, mount) = shared::own_volume();
     fs::write(mount.path("plan"), "private").expect("writes");
-    let (gateway, signer) = (Gateway::s3(&meta, &[]), Signer::at(Utc::now()));
+    let (gateway, signer) = (Gateway::s3(&meta, &[]), Signer::at(Timestamp::now()));
     let (host, date) = (format!("host:{}", gateway.address), format!("x-amz-date:{}", signer.date));
     let put = |signed: &[String], unsigned: &str| {
         let (names, signature) = signer.request(["PUT", &format!("/{}/new", bucket_of(&gateway)), ""], signed);
@@ -98,8 +98,9 @@ fn a_header_of_s3_that_is_not_signed_is_refused() {
 fn a_signature_of_version_2_lasts_a_quarter_of_an_hour() {
     let gateway = Gateway::s3(&shared::own_volume().0, &[]);
     gateway.ask("PUT /file", &["-d", "x"]).is(200);
-    let date =
-        |minutes, zone| format!("{} {zone}", (Utc::now() + TimeDelta::minutes(minutes)).format("%a, %d %b %Y %T"));
+    let date = |minutes, zone| {
+        format!("{} {zone}", (Timestamp::now() + SignedDuration::from_mins(minutes)).strftime("%a, %d %b %Y %T"))
+    };
     let get = |signed: String, headers: &[String]| {
         let signature = sign_v2(&format!("GET\n\n\n{signed}\n/{}/file", bucket_of(&gateway)));
         let auth = format!("Authorization: AWS {}:{signature}", ACCOUNT.0);
@@ -157,7 +158,7 @@ fn the_query_of_a_presigned_url_carries_headers() {
 #[test]
 fn a_url_of_version_2_carries_only_the_headers_that_it_has_signed() {
     let gateway = Gateway::s3(&shared::own_volume().0, &[]);
-    let ends = Utc::now().timestamp() + 600;
+    let ends = Timestamp::now().as_second() + 600;
     let signature = sign_v2(&format!("PUT\n\n\n{ends}\nx-amz-meta-colour:red\n/{}/file", bucket_of(&gateway)));
     let signature = signature.replace('+', "%2B").replace('=', "%3D");
     let url = format!("{}/file?AWSAccessKeyId={}&Expires={ends}&Signature={signature}", gateway.url, ACCOUNT.0);
@@ -171,7 +172,7 @@ fn a_signature_of_version_2_covers_the_bucket_in_the_host_and_sub_resources() {
     let gateway = Gateway::s3(&shared::own_volume().0, &["--domain", "s3.test"]);
     gateway.ask("PUT /a%20b", &["-d", "data"]).is(200);
     let bucket = bucket_of(&gateway);
-    let date = Utc::now().to_rfc2822();
+    let date = Timestamp::now().strftime("%a, %d %b %Y %T +0000").to_string();
     let signature = sign_v2(&format!("GET\n\n\n{date}\nx-amz-a:1,2\n/{bucket}/a%20b?tagging&versionId=null"));
     let authorization = format!("Authorization: AWS {}:{signature}", ACCOUNT.0);
     let headers: [&str; 5] =

@@ -17,6 +17,7 @@ pub mod late_data;
 mod limits;
 pub mod options;
 pub mod outage;
+pub mod outage_bystanders;
 pub mod past_flags;
 pub mod permissions;
 pub mod pid_namespace;

@@ -124,6 +124,7 @@ impl<M: MetaApi> Writer<M> {
             Some(offset) => self.take(cx, &file.inode, offset, None, &data, by).await.map(|()| offset),
             None => self.take_at_end(cx, &file.inode, &data, by).await,
         }?;
+        drop(data);
         self.bound_slices(&file.inode).await.map(|()| place)
     }
 
@@ -165,7 +166,7 @@ impl<M: MetaApi> Writer<M> {
         end.ok_or(ClientError::Refused(FsErrno::FBig))?;
         self.slice_ids.check_left()?;
         for part in layout::split(offset, len, self.part_max) {
-            let memory = self.memory(part.len).await?;
+            let memory = self.memory(cx, part.len).await?;
             cx.check_cancelled()?;
             // Under a lost session, the data shares the fate of what was written before.
             let session = cx.session.map_or_else(|| SessionId::of(&*self.meta), SessionId::new);
@@ -217,7 +218,7 @@ impl<M: MetaApi> Writer<M> {
     ///
     /// # Errors
     /// `Object`: the store refuses uploads, or has accepted nothing for `memory_wait_max`.
-    async fn memory(&self, len: u32) -> Result<Memory, ClientError> {
+    async fn memory(&self, cx: MutationContext<'_>, len: u32) -> Result<Memory, ClientError> {
         if let Some(memory) = self.pool.try_take(len) {
             return Ok(memory);
         }
@@ -231,6 +232,7 @@ impl<M: MetaApi> Writer<M> {
             if let Ok(memory) = tokio::time::timeout(RELIEF_PAUSE, &mut take).await {
                 return memory;
             }
+            cx.check_cancelled()?;
             if let Some(refusal) = self.uploader.store_refusal() {
                 return Err(refusal);
             } else if self.config.waits || self.uploader.is_uploading() {

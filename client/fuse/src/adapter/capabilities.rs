@@ -3,14 +3,18 @@
 //! The mount does not ask for `FUSE_WRITEBACK_CACHE`. Each write(2) reaches the client, in requests of up to 1 MiB, and
 //! is in its buffers when the call returns. The kernel reads ahead up to 1 MiB per request if root made the mount.
 
+use crate::mount::time_limits;
 use fuser::{InitFlags, KernelConfig};
 use holdfast_meta::MetaApi;
 use holdfast_vfs::Vfs;
 
 /// Largest request, and how far the kernel may read ahead, bytes.
 pub const REQUEST_BYTES_MAX: u32 = 1 << 20;
-/// Limit of background requests (read-ahead, release) that the kernel has in flight.
-const BACKGROUND_MAX: u16 = 256;
+/// Limit of background requests (read-ahead, write-back, release) that the kernel has in flight. Further ones wait in
+/// one queue, so in an outage a low limit would stop reads and releases that need no store.
+const BACKGROUND_MAX: u16 = u16::MAX;
+/// With so many of them, the kernel begins only those that a program waits for.
+const CONGESTED_FROM: u16 = 192;
 
 /// The features that this mount does without. The kernel handles the locks of a past state by itself, among the
 /// programs of its machine.
@@ -47,6 +51,7 @@ pub(super) fn ask(config: &mut KernelConfig, caches_names: bool, unwanted: InitF
     // An older kernel applies the umask itself, ignores ACLs, and clears set-ID bits by setattr.
     let _ = config.add_capabilities(wanted.difference(unwanted) & config.capabilities());
     let _ = config.set_max_background(BACKGROUND_MAX);
+    let _ = config.set_congestion_threshold(CONGESTED_FROM);
     let _ = config.set_max_write(REQUEST_BYTES_MAX);
     let _ = config.set_max_readahead(REQUEST_BYTES_MAX).or_else(|most| config.set_max_readahead(most));
 }
@@ -57,22 +62,13 @@ pub(super) fn allow_idmap(config: &mut KernelConfig) {
     }
 }
 
-/// The kernel ends a mount whose request takes longer than these settings allow, and a program may wait for a lock for
-/// any time. A mount can replace the default, but not the maximum.
+/// Warns of the kernel's time limits. A mount can replace the default of FUSE, but no other one.
 pub(super) fn avoid_timeout(config: &mut KernelConfig) {
-    let seconds = |name| {
-        let text = std::fs::read_to_string(format!("/proc/sys/fs/fuse/{name}_request_timeout")).ok()?;
-        text.trim().parse::<u16>().ok().filter(|seconds| *seconds > 0)
-    };
-    let (name, seconds) = match (seconds("max"), seconds("default")) {
-        (Some(max), _) => ("max", max),
-        (None, Some(_)) => ("default", u16::MAX),
-        (None, None) => return,
-    };
-    // A kernel with these settings takes it.
-    let _ = config.set_request_timeout(std::time::Duration::from_secs(seconds.into()));
-    tracing::warn!(
-        "fs.fuse.{name}_request_timeout is set: the kernel ends this mount if a program waits {seconds} s for a lock, \
-         the cluster or the store. Set it to 0, and mount again"
-    );
+    for limit in time_limits::read() {
+        tracing::warn!("{}: {}", limit.problem(), limit.remedy());
+        if let Some(longest) = limit.longest_request() {
+            // A kernel with these settings takes it.
+            let _ = config.set_request_timeout(longest);
+        }
+    }
 }

@@ -13,6 +13,7 @@ pub mod options;
 pub mod process;
 pub mod scope;
 pub mod table;
+pub mod time_limits;
 mod turn;
 pub mod verdict;
 

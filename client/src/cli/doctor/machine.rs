@@ -11,6 +11,7 @@ use holdfast_daemon::machine;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_flags::mount_point;
 use holdfast_fuse::mount::checks::{check_fuse, is_dead};
+use holdfast_fuse::mount::time_limits;
 use holdfast_fuse::{control, table};
 use holdfast_meta::config::MetaConfig;
 use std::collections::BTreeSet;
@@ -75,6 +76,10 @@ pub fn examine_mounts(report: &mut Report) {
     }
     let mounts = table::read().unwrap_or_default().into_iter().filter(|mount| mount.is_holdfast());
     let mut silent: BTreeSet<PathBuf> = mounts.map(|mount| mount.dir).collect();
+    for limit in time_limits::read().into_iter().filter(|_| !silent.is_empty()) {
+        let finding = Finding::new(Kind::KernelTimeLimit, Severity::Advice, limit.problem(), limit.remedy());
+        report.findings.push(finding.about(limit.setting()));
+    }
     let (sender, answers) = mpsc::channel();
     for dir in silent.iter().cloned() {
         let sender = sender.clone();

@@ -5,17 +5,25 @@
 use super::{Footprint, Kind};
 use crate::LockOwner;
 use holdfast_common::Ino;
+use holdfast_common::lru::Lru;
 use holdfast_notes::{Notes, kinds};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// With so many requests that go on without their callers, further callers wait.
 const WORKS_MAX: usize = 4096;
+/// So many closes of each file have room beyond that. A job may have any number of open files, and each has its own
+/// state in the mount anyway.
+const CLOSES_MAX: usize = 16;
+const REPEATED_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(crate) struct Table {
     works: RwLock<Vec<Work>>,
+    failed_reads: Mutex<Lru<Ino, Instant, WORKS_MAX>>,
     notes: Notes,
 }
 
@@ -65,7 +73,7 @@ impl Earlier {
 
 impl Table {
     pub fn new(notes: Notes) -> Table {
-        Table { works: RwLock::default(), notes }
+        Table { works: RwLock::default(), failed_reads: Mutex::default(), notes }
     }
 
     /// Call it before the reply.
@@ -76,8 +84,21 @@ impl Table {
         Running { table: self.clone(), id, _end }
     }
 
-    pub(crate) fn has_room(&self) -> bool {
-        self.works.read().len() < WORKS_MAX
+    pub(crate) fn has_room_for(&self, new: &Footprint) -> bool {
+        let works = self.works.read();
+        let is_close = |footprint: &Footprint| matches!(footprint.kind, Kind::Closes(_));
+        let closes = || works.iter().filter(|work| work.footprint.ino == new.ino && is_close(&work.footprint));
+        works.len() < WORKS_MAX || (is_close(new) && closes().count() < CLOSES_MAX)
+    }
+
+    /// A read of this file has failed for the option `soft`.
+    pub(crate) fn note_failed_read(&self, ino: Ino) {
+        self.failed_reads.lock().insert(ino, Instant::now());
+    }
+
+    /// Whether a read that arrives now may be the kernel's second attempt after a failed read-ahead.
+    pub(crate) fn may_repeat_read(&self, ino: Ino) -> bool {
+        self.failed_reads.lock().peek(&ino).is_some_and(|failed| failed.elapsed() < REPEATED_WITHIN)
     }
 
     /// Whether an abandoned close is about to end the locks of this owner.

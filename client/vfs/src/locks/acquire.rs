@@ -32,6 +32,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Another client has this long to return a delegation. Then it counts as the holder of the lock, for those that do not
 /// wait.
 const RECALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// An attempt that takes longer has met an outage.
+const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// The pause before each question whether it has done so is half of the time so far, within these limits.
 const RECALL_PAUSE: Duration = Duration::from_millis(1);
 const RECALL_PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -66,6 +68,13 @@ struct RecallBackoff {
 impl RecallBackoff {
     pub fn new() -> RecallBackoff {
         RecallBackoff { begun: Instant::now() }
+    }
+
+    /// An attempt has ended. After an outage, the other client gets its whole time anew.
+    pub fn answered(&mut self, asked: Instant) {
+        if asked.elapsed() >= ANSWER_MAX {
+            self.begun = Instant::now();
+        }
     }
 
     /// The other client counts as the holder.
@@ -224,10 +233,11 @@ impl<M: MetaApi> Locks<M> {
         open_wait: &mut Option<u64>,
     ) -> Result<Attempt, ClientError> {
         let mut op = request.op(ino);
-        let backoff = RecallBackoff::new();
+        let mut backoff = RecallBackoff::new();
         let mut is_queue_full = false;
         let mut queue_pause = QUEUE_PAUSE;
         loop {
+            let asked = Instant::now();
             let releases_begun = self.table.wait_for_releases(ino).await;
             let attempt = match self.table.way(ino, self.options.leases).await? {
                 Way::Here(()) => self.lock_here(taker.session, &op, waits).await,
@@ -238,6 +248,7 @@ impl<M: MetaApi> Locks<M> {
             };
             match attempt {
                 Ok(Attempt::Undecided) => {
+                    backoff.answered(asked);
                     if !waits && backoff.is_over() {
                         return Ok(Attempt::Held);
                     }

@@ -196,7 +196,7 @@ impl<M: MetaApi> Vfs<M> {
             return Err(FsErrno::BadF.into());
         }
         let session = match thread {
-            Some(thread) => self.fence.may_change_file(cx, thread, handle.ino).await?,
+            Some(thread) => cx.unless_killed(self.fence.may_change_file(cx, thread, handle.ino)).await?,
             None => self.fence.may_write_back(cx, handle.ino).await?,
         };
         self.writer.hear_losses();

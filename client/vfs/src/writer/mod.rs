@@ -113,7 +113,10 @@ impl<M: MetaApi> Writer<M> {
             let mut attr = pb::Attr { ino: handle.ino.get(), mode, gid, ..pb::Attr::default() };
             self.attributes.drop_set_id(cx, writer, &mut attr).await?;
         }
-        let (fits, _arriving) = if thread.is_some() { self.room_for(handle, start, len).await? } else { (len, None) };
+        let (fits, _arriving) = match thread {
+            Some(_) => cx.unless_killed(self.room_for(handle, start, len)).await?,
+            None => (len, None),
+        };
         data.truncate(fits as usize);
         let by = thread.map_or(WrittenBy::Mapping, |thread| WrittenBy::Call {
             kill_priv: unprivileged.is_some(),

@@ -17,6 +17,7 @@ use crate::process::open_files::Inspector;
 use crate::process::tree;
 use crate::{Fh, RequestContext, VfsOptions};
 use holdfast_common::Ino;
+use holdfast_data::Data;
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use holdfast_proto::features::Feature;
@@ -28,12 +29,13 @@ use tokio::sync::Notify;
 
 /// The mount cannot tell whether a program has asked with LOCK_NB. So a request waits this long, and then fails.
 const GRANT_TIMEOUT: Duration = Duration::from_secs(10);
-/// If the cluster has been silent for so long, nobody knows whether another mount has the lock.
+/// If the cluster or the store has been silent for so long, the lock may be waiting for it.
 const SILENCE_MIN: Duration = Duration::from_millis(500);
 
 /// The open directories of one mount.
 pub(crate) struct DirectoryLocks<M: MetaApi> {
     meta: Arc<M>,
+    data: Arc<Data<M>>,
     options: VfsOptions,
     table: Mutex<Table>,
     /// Unset if /proc cannot show who has files open, as for a library.
@@ -47,6 +49,7 @@ impl<M: MetaApi> DirectoryLocks<M> {
     pub(crate) fn new(base: &Base<M>) -> Self {
         DirectoryLocks {
             meta: base.meta.clone(),
+            data: base.data.clone(),
             options: base.options.clone(),
             table: Mutex::default(),
             inspector: OnceLock::new(),
@@ -123,7 +126,7 @@ impl<M: MetaApi> DirectoryLocks<M> {
             return Ok(());
         }
         let lineage = tree::lineage(thread).await.unwrap_or_default();
-        let mut deadline = tokio::time::Instant::now() + GRANT_TIMEOUT;
+        let mut timeout = std::pin::pin!(self.grant_timeout());
         loop {
             let changed = changed.notified();
             let mut own = table.lock().uncovered();
@@ -138,10 +141,22 @@ impl<M: MetaApi> DirectoryLocks<M> {
                 biased;
                 () = changed => {}
                 () = cx.killed() => return Err(FsErrno::Busy),
-                () = tokio::time::sleep_until(deadline) => match self.meta.longest_wait() < SILENCE_MIN {
-                    true => self.refuse(&own),
-                    false => deadline += GRANT_TIMEOUT,
-                },
+                () = &mut timeout => {
+                    self.refuse(&own);
+                    return Err(FsErrno::Busy);
+                }
+            }
+        }
+    }
+
+    /// Ends when the cluster and the store have worked for `GRANT_TIMEOUT` without a break.
+    async fn grant_timeout(&self) {
+        let mut since = tokio::time::Instant::now();
+        while since.elapsed() < GRANT_TIMEOUT {
+            tokio::time::sleep(SILENCE_MIN).await;
+            let store = self.data.upload_stall().map(|wait| wait.time).unwrap_or_default();
+            if self.meta.longest_wait().max(store) >= SILENCE_MIN {
+                since = tokio::time::Instant::now();
             }
         }
     }

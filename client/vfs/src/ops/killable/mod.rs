@@ -101,7 +101,7 @@ impl<M: MetaApi> Killable<M> {
                 sleep(POLL_INTERVAL).await;
             }
         }
-        while !abandoned.has_room() {
+        while !abandoned.has_room_for(&self.footprint) {
             sleep(POLL_INTERVAL).await;
         }
         if !self.state.cancel() && !planted(Bug::LateMutation) {
@@ -116,9 +116,16 @@ impl<M: MetaApi> Killable<M> {
         let Some(limit) = self.vfs.options.soft_limit.filter(|_| has_caller) else {
             return std::future::pending().await;
         };
-        sleep(limit).await;
+        let Footprint { kind, ino, handles, .. } = self.footprint;
+        let is_read = matches!(kind, Kind::Unordered) && handles[0].is_some();
+        // The program has waited for the read-ahead already.
+        let is_repeated = is_read && self.vfs.abandoned.may_repeat_read(ino);
+        sleep(if is_repeated { STALL_MAX } else { limit }).await;
         while !self.vfs.waits().iter().any(|wait| wait.time >= limit) {
             sleep(POLL_INTERVAL).await;
+        }
+        if is_read && !is_repeated {
+            self.vfs.abandoned.note_failed_read(ino);
         }
     }
 

@@ -4,7 +4,6 @@
 use crate::transfer::load::pieces::{self, Pieces};
 use crate::transfer::load::sink::{Extent, Head, Sink};
 use bytes::Bytes;
-use chrono::NaiveDateTime;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_proto::account::Account;
@@ -13,6 +12,7 @@ use holdfast_proto::limits::ACCOUNTS_MAX;
 use holdfast_proto::pb::{self, FileKind, dump_record::Record};
 use holdfast_proto::xattr::{ACL_ACCESS, APPEND_ONLY, IMMUTABLE, NO_TRASH};
 use holdfast_proto::{ROOT_INO, TRASH_INO, slice_id};
+use jiff::Timestamp;
 use serde::Deserialize;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -121,8 +121,8 @@ impl DumpedAcl {
 /// The inode of a directory of the trash, by its name: 2026-11-22-02, UTC. Holdfast numbers them by the hour
 /// (rules/src/apply/tree/trash.rs), and JuiceFS one after the other.
 fn hour_ino(name: &[u8]) -> Option<u64> {
-    let minute = format!("{}:00", std::str::from_utf8(name).ok()?);
-    let seconds = NaiveDateTime::parse_from_str(&minute, "%Y-%m-%d-%H:%M").ok()?.and_utc().timestamp();
+    let minute = format!("{}:00 +0000", std::str::from_utf8(name).ok()?);
+    let seconds = Timestamp::strptime("%Y-%m-%d-%H:%M %z", minute).ok()?.as_second();
     Some(TRASH_INO + 1 + u64::try_from(seconds).ok()? / 3600)
 }
 
