@@ -6,5 +6,6 @@ pub mod adapter;
 pub mod control;
 pub mod keeper;
 pub mod mount;
+pub mod time_limits;
 
 pub use mount::table;

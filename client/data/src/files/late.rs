@@ -4,14 +4,45 @@ use super::Files;
 use crate::inode::Inode;
 use crate::open_file::OpenFile;
 use crate::session_id::SessionId;
+use crate::writers::UNKNOWN;
 use holdfast_common::Ino;
 use holdfast_meta::MetaApi;
+use parking_lot::Mutex;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::Instant;
+
+/// Recent processes whose death all files know of. A killed job reports its death with the close of each of its files.
+#[derive(Default)]
+pub(crate) struct KnownDeaths {
+    processes: [AtomicU32; 32],
+    /// Held while the files are told, so that a second report does not return before the first has taken effect.
+    telling: Mutex<()>,
+}
+
+impl KnownDeaths {
+    fn slot(&self, process: u32) -> &AtomicU32 {
+        &self.processes[process as usize % self.processes.len()]
+    }
+
+    /// False: the death was known.
+    fn add(&self, process: u32) -> bool {
+        self.slot(process).swap(process, SeqCst) != process
+    }
+
+    /// Call it after a file has taken bytes of this process, whose number may be that of a dead one.
+    pub(crate) fn forget(&self, process: u32) {
+        let _ = self.slot(process).compare_exchange(process, UNKNOWN, SeqCst, SeqCst);
+    }
+}
 
 impl<M: MetaApi> Files<M> {
     /// A process will never wait for its data. It was alive at that moment.
     pub fn writer_died(&self, process: u32, alive_at: Instant) {
+        let _turn = self.known_deaths.telling.lock();
+        if !self.known_deaths.add(process) {
+            return;
+        }
         let time_at = |instant| self.meta.time_at(instant);
         for inode in self.dirty() {
             inode.change(|state| state.writer_died(process, alive_at, self.moment(), time_at));

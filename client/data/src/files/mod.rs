@@ -31,6 +31,7 @@ pub struct Files<M> {
     ledger: Arc<Ledger>,
     /// Held while the leader is told whether any file is mappable.
     telling: Mutex<()>,
+    pub(crate) known_deaths: late::KnownDeaths,
 }
 
 impl<M: MetaApi> Files<M> {
@@ -38,7 +39,14 @@ impl<M: MetaApi> Files<M> {
         let notes = meta.notes();
         let losses = Losses::new(notes.clone());
         let ledger = Arc::new(Ledger { notes, losses, dirty_files: Mutex::default(), bases_bytes: 0.into() });
-        Files { meta, block_bytes, inodes: Mutex::default(), ledger, telling: Mutex::default() }
+        Files {
+            meta,
+            block_bytes,
+            inodes: Mutex::default(),
+            ledger,
+            telling: Mutex::default(),
+            known_deaths: Default::default(),
+        }
     }
 
     pub fn losses(&self) -> &Losses {

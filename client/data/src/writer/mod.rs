@@ -184,6 +184,7 @@ impl<M: MetaApi> Writer<M> {
                     state.written(write, || self.files.moment(), || self.slice_ids.next(session))
                 })
             })?;
+            self.files.known_deaths.forget(by.process());
             self.committer.start_uploads(inode, jobs);
         }
         Ok(())

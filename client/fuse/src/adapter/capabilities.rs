@@ -3,7 +3,7 @@
 //! The mount does not ask for `FUSE_WRITEBACK_CACHE`. Each write(2) reaches the client, in requests of up to 1 MiB, and
 //! is in its buffers when the call returns. The kernel reads ahead up to 1 MiB per request if root made the mount.
 
-use crate::mount::time_limits;
+use crate::time_limits;
 use fuser::{InitFlags, KernelConfig};
 use holdfast_meta::MetaApi;
 use holdfast_vfs::Vfs;

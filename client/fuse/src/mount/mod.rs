@@ -13,7 +13,6 @@ pub mod options;
 pub mod process;
 pub mod scope;
 pub mod table;
-pub mod time_limits;
 mod turn;
 pub mod verdict;
 
