@@ -67,6 +67,14 @@ pub enum Fault {
 impl Fault {
     /// S3's own refusal. A bare 403 is that of a proxy, which clients retry.
     pub const DENIED: Fault = Fault::Says(403, "<Error><Code>AccessDenied</Code></Error>");
+    pub const INTERNAL_ERROR: Fault = Fault::Says(500, "<Error><Code>InternalError</Code></Error>");
+    pub const SLOW_DOWN: Fault = Fault::Says(503, "<Error><Code>SlowDown</Code></Error>");
+    pub const EXPIRED_TOKEN: Fault = Fault::Says(400, "<Error><Code>ExpiredToken</Code></Error>");
+    pub const CLOCK_SKEW: Fault = Fault::Says(403, "<Error><Code>RequestTimeTooSkewed</Code></Error>");
+    pub const BUCKET_FULL: Fault = Fault::Says(403, "<Error><Code>BucketMaxSizeExceeded</Code></Error>");
+    /// Google refuses a put with the code of an unmet condition, although the name is free.
+    pub const BREAKS_RULE: Fault =
+        Fault::Says(412, "<Error><Code>PreconditionFailed</Code><Message>A rule of the bucket</Message></Error>");
 }
 
 /// A request that the proxy received.

@@ -15,6 +15,7 @@ mod mounts;
 mod objbench;
 mod options;
 mod outages;
+mod partial;
 mod quirks;
 mod refusals;
 mod roles;

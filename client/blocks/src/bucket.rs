@@ -139,6 +139,13 @@ impl Bucket {
         self.rotation.as_ref().is_none_or(|rotation| !rotation.is_limited())
     }
 
+    /// For how long a mount should look again for a block that has just been missing. Keys that may not list cannot
+    /// tell a missing object from a denial, and a denial gets one round of retries.
+    pub fn denial_wait(&self) -> Duration {
+        let rotation = self.rotation.as_ref().filter(|_| self.outlasts_outages);
+        rotation.map_or(Duration::ZERO, |rotation| rotation.denial_wait())
+    }
+
     /// As `ObjectStore::read_time`, of the slower bucket that was read.
     pub(crate) fn read_time(&self, len: u64) -> Option<Duration> {
         self.objects.read_time(len).max(self.replica.as_ref().and_then(|replica| replica.bucket.read_time(len)))

@@ -1,4 +1,5 @@
 //! A mount outlasts an outage of the store: it repeats each transfer of a block until the store itself has answered.
+//! Answers for other names prove nothing about a block, because a store can fail in parts.
 
 use crate::bucket::Bucket;
 use crate::error::BlockError;
@@ -11,10 +12,6 @@ use std::time::Duration;
 
 /// Between two rounds of retries.
 const PAUSE: Duration = Duration::from_millis(500);
-/// No object has this name.
-const ABSENT_KEY: &str = "chunks/absent";
-/// An object counts as damaged if it fails so many rounds, and after each the store answers for another name.
-const ROUNDS_OF_DAMAGE: u32 = 2;
 
 impl Bucket {
     /// From now on, the transfers of `BlockStore` wait while the store is away.
@@ -33,39 +30,43 @@ impl Bucket {
         flow: Option<&'a Flow>,
     ) -> BoxFuture<'a, Result<(), ObjectError>> {
         Box::pin(async move {
+            let mut wait = Wait::default();
             loop {
                 match self.put(name, body.clone(), flow).await {
-                    Err(error) if self.waits_after(&error) => tokio::time::sleep(PAUSE).await,
+                    Err(error) if self.waits_after(&error) => wait.pause(name, &error).await,
                     put => return put,
                 }
             }
         })
     }
 
-    /// `is_imported`: the block is in another store, of which this bucket tells nothing.
     pub(crate) async fn read_patiently<'a>(
         &self,
-        is_imported: bool,
+        name: BlockName,
         read: &(dyn Fn() -> BoxFuture<'a, Result<Bytes, BlockError>> + Sync),
     ) -> Result<Bytes, BlockError> {
-        let mut rounds = 0;
+        let mut wait = Wait::default();
         loop {
-            let error = match read().await {
-                Err(BlockError::Store(error)) if self.waits_after(&error) => error,
+            match read().await {
+                Err(BlockError::Store(error)) if self.waits_after(&error) => wait.pause(name, &error).await,
                 read => return read,
-            };
-            // Some stores answer with status 500 for an object that they know to be damaged.
-            let may_be_damage = !is_imported && !matches!(error, ObjectError::Busy { .. });
-            rounds = if may_be_damage && self.answers().await { rounds + 1 } else { 0 };
-            match rounds {
-                0 => tokio::time::sleep(PAUSE).await,
-                ROUNDS_OF_DAMAGE => return Err(BlockError::Store(error)),
-                _ => {}
             }
         }
     }
+}
 
-    async fn answers(&self) -> bool {
-        matches!(self.objects().get(ABSENT_KEY).await, Err(ObjectError::NotFound(_)))
+/// The wait of one transfer for the store.
+#[derive(Default)]
+struct Wait {
+    is_logged: bool,
+}
+
+impl Wait {
+    /// Logs the first failed round. While other blocks move, the mount reports no outage, so only this line says why.
+    async fn pause(&mut self, name: BlockName, error: &ObjectError) {
+        if !std::mem::replace(&mut self.is_logged, true) {
+            tracing::warn!(key = %name, %error, "the object store fails for a block; the transfer waits for it");
+        }
+        tokio::time::sleep(PAUSE).await;
     }
 }

@@ -289,7 +289,7 @@ impl BlockStore {
         name: BlockName,
         read: &(dyn Fn() -> BoxFuture<'a, Result<Bytes, BlockError>> + Sync),
     ) -> Result<Bytes, BlockError> {
-        self.bucket.read_patiently(self.imports.shown(name.slice_id).is_some(), read).await
+        self.bucket.read_patiently(name, read).await
     }
 
     /// Drops a block from this machine. An upload that has begun ends first, or it would bring the object back.

@@ -78,9 +78,14 @@ pub(crate) const WITHOUT_DATA: [&str; 7] = ["tree", "log", "register", "append",
 /// Key in the evidence of a client's wrong clock, if the store is S3. S3 refuses signatures that are 15 minutes off.
 pub(crate) const SIGNS: &str = "signs_for_s3";
 
-/// Whether data may be lost before its sync, or be refused by the store.
+/// Whether data may be lost before its sync.
 fn fails_data(fault: &Occurrence) -> bool {
-    fault.fault.split('+').any(|name| name == TAKE_OVER) || fault.evidence.iter().any(|text| text.contains(SIGNS))
+    fault.fault.split('+').any(|name| name == TAKE_OVER)
+}
+
+/// Whether calls may wait for as long as the fault lasts.
+fn is_outage(fault: &Occurrence) -> bool {
+    cost(&fault.fault) >= Cost::Outage || fault.evidence.iter().any(|text| text.contains(SIGNS))
 }
 
 /// Faults that last longer than a client may be silent. If another one stops a node at the same time, clients reach no
@@ -176,7 +181,7 @@ pub fn check<'a>(
         if WITHOUT_BOUND.contains(&call.f.as_str()) {
             continue;
         }
-        let away = beside.iter().filter(|fault| cost(&fault.fault) >= Cost::Outage);
+        let away = beside.iter().filter(|fault| is_outage(fault));
         let away_ns: u64 = away.map(|fault| lasting(fault).common_ns(&span)).sum();
         let ms = (span.len_ns().saturating_sub(away_ns) / 1_000_000).saturating_sub(late.within_ms(&span));
         of_fault.longest_ms = of_fault.longest_ms.max(ms);
@@ -390,8 +395,8 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_clock_of_a_client_explains_eio_only_with_s3() {
-        for (evidence, errno, expected) in [(SIGNS, "EIO", 0), (SIGNS, "ENOTCONN", 1), ("asked", "EIO", 1)] {
+    fn a_wrong_clock_of_a_client_explains_no_error() {
+        for (evidence, errno, expected) in [(SIGNS, "EIO", 1), (SIGNS, "ENOTCONN", 1), ("asked", "EIO", 1)] {
             let mut build = Build::default();
             build.fault("clock-client", 1, true);
             build.events.last_mut().expect("one").value["evidence"] = json!({ evidence: true });

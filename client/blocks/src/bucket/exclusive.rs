@@ -10,6 +10,8 @@
 //! | a wrong size or wrong checksums, in two reads | replaces it: an earlier attempt was cut off |
 //! | other bytes, in two reads | fails, so the slice is not committed. The client never deletes that object. |
 //!
+//! A put whose condition fails although the name is free is a refusal, which is retried with pauses for one round.
+//!
 //! A retry after a lost reply first asks with HEAD, because a store may refuse a condition by closing the connection. A
 //! store that refuses three conditional puts in a row, and takes the plain ones, gets no conditions any more. WebDAV
 //! never gets them. Repairs and the copier of a replica put without a condition.
@@ -26,7 +28,7 @@ use std::time::Duration;
 
 /// Conditional puts of one block that may find an object, before the caller gets an error and tries again.
 const ROUNDS_MAX: usize = 4;
-/// Time for another put to end, before its object is read again.
+/// Time for another put to end, before its object is read again. It doubles with each round.
 const SETTLE: Duration = Duration::from_millis(300);
 
 /// The object that has the name of a new block.
@@ -84,7 +86,7 @@ impl Bucket {
         note(Owner::Unknown);
         let key = self.key(name);
         let mut earlier = None;
-        for _ in 0..ROUNDS_MAX {
+        for round in 0..ROUNDS_MAX {
             let found = self.compare(name, block).await?;
             // A read may be damaged on its way, or see a put that has not ended.
             let is_confirmed = earlier.as_ref() == Some(&found);
@@ -104,7 +106,7 @@ impl Bucket {
                 Found::Missing | Found::Damaged(_) | Found::Foreign(_) => {}
             }
             earlier = Some(found);
-            tokio::time::sleep(SETTLE).await;
+            tokio::time::sleep(SETTLE * (1 << round)).await;
         }
         Err(ObjectError::unavailable(format!("another put of block {name} is under way")))
     }

@@ -4,7 +4,8 @@
 //! deletions if the store refuses three batches in a row while single deletions work. So an outage does not cause that
 //! switch.
 
-use super::verdict::{Intent, Reply, element};
+use super::classify::Intent;
+use super::reply::{Reply, element};
 use super::{Cause, ObjectError};
 use object_store::HeaderMap;
 

@@ -31,6 +31,11 @@ impl Attempts {
 }
 
 impl Conditions {
+    /// Whether the next attempt of this put has the condition.
+    pub fn applies_to(&self, attempts: &Attempts) -> bool {
+        self.refusals.load(Relaxed) < REFUSALS_MAX && !attempts.owns_object.load(Relaxed)
+    }
+
     /// One attempt. False: the key has an object, which stays.
     pub async fn put(
         &self,
@@ -40,7 +45,7 @@ impl Conditions {
         attempts: &Attempts,
     ) -> Result<bool, ObjectError> {
         let plain = async || store.put_body(key, body.clone()).await.map(|()| true);
-        if self.refusals.load(Relaxed) >= REFUSALS_MAX || attempts.owns_object.load(Relaxed) {
+        if !self.applies_to(attempts) {
             attempts.may_have_stored.store(false, Relaxed);
             return plain().await;
         }

@@ -98,8 +98,9 @@ fn s3(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     check_headers(&builder)?;
     let build = |builder: AmazonS3Builder| builder.build().map_err(|error| settings.unusable(&error));
     if settings.flag(MACHINE)? {
-        let own = patient(build(builder.clone())?.credentials(), settings.connector.policy);
-        builder = builder.with_credentials(own);
+        let fresh = builder.clone();
+        let own = patient(&settings.connector, move || Ok(fresh.clone().build()?.credentials().clone()));
+        builder = builder.with_credentials(own.map_err(|error| settings.unusable(&error))?);
     }
     let bulk: Option<Arc<dyn object_store::ObjectStore>> = match settings.flag("disable_bulk_delete")? {
         true => None,
@@ -202,11 +203,14 @@ fn gs(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
             false => builder.with_application_credentials(path),
         };
     }
-    let mut bucket = builder.clone().build().map_err(|error| settings.unusable(&error))?;
-    if settings.flag(MACHINE)? {
-        let own = patient(bucket.credentials(), settings.connector.policy);
-        bucket = builder.with_credentials(own).build().map_err(|error| settings.unusable(&error))?;
+    // With the key of a service account, the client signs tokens that expire.
+    let has_key = settings.any(&["service_account_key", "secret_access_key", "service_account_path"]).is_some();
+    if has_key || settings.flag(MACHINE)? {
+        let fresh = builder.clone();
+        let own = patient(&settings.connector, move || Ok(fresh.clone().build()?.credentials().clone()));
+        builder = builder.with_credentials(own.map_err(|error| settings.unusable(&error))?);
     }
+    let bucket = builder.build().map_err(|error| settings.unusable(&error))?;
     Ok(Opened::with_pages(bucket, place.path))
 }
 
@@ -247,8 +251,9 @@ fn azure(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
         builder = builder.with_config(AzureConfigKey::SasKey, token);
     }
     if settings.flag(MACHINE)? {
-        let first = builder.clone().build().map_err(|error| settings.unusable(&error))?;
-        builder = builder.with_credentials(patient(first.credentials(), settings.connector.policy));
+        let fresh = builder.clone();
+        let own = patient(&settings.connector, move || Ok(fresh.clone().build()?.credentials().clone()));
+        builder = builder.with_credentials(own.map_err(|error| settings.unusable(&error))?);
     }
     let opened = Opened::with_pages(builder.build().map_err(|error| settings.unusable(&error))?, place.path);
     Ok(Opened { bulk: Some(opened.bucket.clone()), ..opened })

@@ -75,6 +75,15 @@ impl LocalStore {
         self.check_marker().err().unwrap_or_else(|| ObjectError::NotFound(key.to_string()))
     }
 
+    /// As `failed`, for an object that is read. If the directory is there, a failure of the disk is about this object.
+    fn unreadable(&self, what: &str, path: &Path, error: io::Error) -> ObjectError {
+        let is_damage = matches!(error.raw_os_error(), Some(libc::EIO | libc::EUCLEAN | libc::EBADMSG | libc::EISDIR));
+        match self.failed(what, path, error) {
+            failure if is_damage && failure.cause().is_none() => failure.with_cause(Cause::Corrupt),
+            failure => failure,
+        }
+    }
+
     /// As `error_of`, unless the error is that of a bare mount point.
     fn failed(&self, what: &str, path: &Path, error: io::Error) -> ObjectError {
         self.check_marker().err().filter(ObjectError::is_outage).unwrap_or_else(|| error_of(what, path, error))
@@ -205,7 +214,7 @@ impl LocalStore {
         let opened = File::open(&path).and_then(|file| file.metadata().map(|meta| (file, meta.len())));
         opened.map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => self.not_found(key),
-            _ => self.failed("read", &path, error),
+            _ => self.unreadable("read", &path, error),
         })
     }
 
@@ -228,7 +237,7 @@ impl LocalStore {
             }
         }
         let mut body = vec![0_u8; len];
-        file.read_exact_at(&mut body, range.start).map_err(|error| self.failed("read", Path::new(key), error))?;
+        file.read_exact_at(&mut body, range.start).map_err(|error| self.unreadable("read", Path::new(key), error))?;
         Ok(body.into())
     }
 

@@ -16,6 +16,7 @@ mod addresses;
 mod answers;
 mod attempt;
 pub mod batch;
+mod classify;
 mod conditions;
 pub mod export;
 #[cfg(any(test, feature = "testing"))]
@@ -44,6 +45,7 @@ mod refusals;
 mod refusing;
 mod remote;
 mod renewal;
+mod reply;
 pub mod retry;
 pub mod rotation;
 mod rules;
@@ -60,7 +62,6 @@ mod transport;
 pub mod trial;
 pub mod tuning;
 mod uploads;
-mod verdict;
 mod verify;
 mod wire;
 mod witness;
@@ -68,7 +69,7 @@ mod witness;
 pub use crate::body::Body;
 pub use attempt::Attempt;
 pub use habits::{DELETES_BY_AGE, HARMFUL_RULES, KEEPS_VERSIONS};
-pub use holdfast_common::object_error::{Cause, ObjectError};
+pub use holdfast_common::object_error::{Cause, ObjectError, Outcome};
 pub use local::LocalStore;
 pub use machine::{ENDPOINT, record_endpoint};
 pub use open::open_rotating;
@@ -187,7 +188,8 @@ pub trait ObjectStore: Debug + Send + Sync + 'static {
     async fn read_bucket_settings(&self) {}
     /// The same for the rules of a folder with backups, which lies directly below the bucket's URL.
     async fn read_backup_rules(&self, _folder: &str) {}
-    /// Retries refusals from the first request on, as if the store had served one. A mount loses data if it gives up.
+    /// Retries refusals from the first request on, as if the store had served one, and those of reads as those of puts.
+    /// A program on a mount fails if a request is given up.
     fn trust_settings(&self) {}
     /// Creates the place for the volume's objects, if the store needs one. Only for new volumes and backups: if the
     /// place of an existing volume is missing, that is an error, and must not be repaired silently.

@@ -1,9 +1,18 @@
 //! Refusals: decides which refusals are final. Until a store has served a request, each refusal is final, so wrong
 //! settings fail at once. Afterwards the settings are known to be right, and a refusal may be that of a proxy or of a
-//! store that restarts. Then only the store's own answer about the object is final.
+//! store that restarts. Then only the store's own answer about the object is final. Where a program would fail, even
+//! that answer gets one round of retries: a change of keys or of a policy denies requests for a moment.
 
-use super::{Cause, ObjectError};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use super::{Cause, ObjectError, Outcome};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+
+/// The kinds of request whose refusals differ in their retries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Request {
+    Put,
+    Read,
+    Other,
+}
 
 #[derive(Debug, Default)]
 pub struct Refusals {
@@ -13,6 +22,10 @@ pub struct Refusals {
     has_written: AtomicBool,
     /// A request of any kind has succeeded.
     has_answered: AtomicBool,
+    /// Programs read through this store. A command, which may try keys or expect a denial, gets the refusal at once.
+    serves_programs: AtomicBool,
+    /// Replies that have asked for new credentials.
+    refused_tokens: AtomicU64,
 }
 
 impl Refusals {
@@ -24,6 +37,7 @@ impl Refusals {
     pub fn trust_settings(&self) {
         self.has_written.store(true, Relaxed);
         self.has_answered.store(true, Relaxed);
+        self.serves_programs.store(true, Relaxed);
     }
 
     /// A request has succeeded.
@@ -31,39 +45,59 @@ impl Refusals {
         self.has_answered.store(true, Relaxed);
     }
 
+    /// The store has refused a request for its credentials, so a cached token must be dropped.
+    pub fn note_refused_token(&self) {
+        self.refused_tokens.fetch_add(1, Relaxed);
+    }
+
+    pub fn refused_token_count(&self) -> u64 {
+        self.refused_tokens.load(Relaxed)
+    }
+
     /// Whether a refusal is final only if it is the store's own.
     pub fn need_proof(&self) -> bool {
         self.are_doubted && self.has_answered.load(Relaxed)
     }
 
-    /// The result of an attempt to put. A refusal that may pass is retried.
-    pub fn of_put<T>(&self, result: Result<T, ObjectError>) -> Result<T, ObjectError> {
-        if result.is_ok() {
-            self.trust_settings();
-        }
-        let is_doubted = self.are_doubted && self.has_written.load(Relaxed);
-        let may_pass = |cause: Cause| is_doubted && !cause.is_final_for_put();
-        result.map_err(|failure| retried_if(may_pass, failure))
-    }
-
-    /// The same for any other request.
-    pub fn of<T>(&self, result: Result<T, ObjectError>) -> Result<T, ObjectError> {
+    /// The result of an attempt. A refusal that may pass becomes an error that is retried.
+    pub fn of<T>(&self, request: Request, result: Result<T, ObjectError>) -> Result<T, ObjectError> {
         if result.is_ok() {
             self.note_success();
+            if request == Request::Put {
+                self.has_written.store(true, Relaxed);
+            }
         }
-        result.map_err(|error| self.of_error(error))
+        result.map_err(|error| self.of_failure(request, error))
     }
 
-    /// The same for a request that has failed.
+    /// The same for a failure of `Request::Other`.
     pub fn of_error(&self, error: ObjectError) -> ObjectError {
-        retried_if(|cause| self.need_proof() && cause.may_be_outage(), error)
+        self.of_failure(Request::Other, error)
     }
-}
 
-fn retried_if(may_pass: impl FnOnce(Cause) -> bool, error: ObjectError) -> ObjectError {
-    let is_retried = error.cause().is_some_and(may_pass);
-    match error {
-        ObjectError::Refused(reason) if is_retried => ObjectError::Unavailable(reason),
-        error => error,
+    fn of_failure(&self, request: Request, error: ObjectError) -> ObjectError {
+        let is_retried = self.need_proof() && error.cause().is_some_and(|cause| self.may_pass(request, cause));
+        match error {
+            ObjectError::Refused(reason) if is_retried => ObjectError::Unavailable(reason),
+            error => error,
+        }
+    }
+
+    /// For a store that has served a request.
+    fn may_pass(&self, request: Request, cause: Cause) -> bool {
+        let has_worked = request != Request::Put || self.has_written.load(Relaxed);
+        match (cause.outcome(), cause) {
+            (Outcome::Done | Outcome::Full | Outcome::Damaged, _) => false,
+            (Outcome::Repeat | Outcome::NewCredentials, _) => true,
+            (Outcome::Wait, _) => has_worked,
+            (Outcome::Refused, Cause::TooLarge | Cause::OtherRegion | Cause::Archived) => false,
+            // A store that starts may not have loaded its buckets and keys yet.
+            (Outcome::Refused, Cause::NoBucket | Cause::UnknownKey) => has_worked,
+            (Outcome::Refused, _) => match request {
+                Request::Put => has_worked,
+                Request::Read => self.serves_programs.load(Relaxed),
+                Request::Other => false,
+            },
+        }
     }
 }

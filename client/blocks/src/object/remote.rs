@@ -159,6 +159,19 @@ impl RemoteStore {
         bucket.put_opts(&self.path(key), payload, options).await.map(drop)
     }
 
+    /// Fails with the store's own words if a put has failed its condition although the name is free. Google has the
+    /// same status and code for a put that breaks a rule of the bucket. A reply to HEAD would lack the error code.
+    async fn confirm_existence(&self, key: &str, refusal: ObjectError) -> Result<(), ObjectError> {
+        match self.get_range(key, 0..1).await {
+            // Keys that may not list are denied a missing object.
+            Err(error) if error.is(Cause::Missing) || error.is(Cause::Denied) => {
+                Err(refusal.with_cause(Cause::Conflict))
+            }
+            Err(error) if error.is_outage() => Err(error),
+            _ => Ok(()),
+        }
+    }
+
     fn put_error(&self, key: &str, error: &object_store::Error) -> ObjectError {
         match self.error(key, error) {
             // A put needs no object, so this 404 is about something else.
@@ -210,12 +223,18 @@ impl ObjectStore for RemoteStore {
     }
 
     async fn put_new(&self, key: &str, body: Body) -> Result<bool, ObjectError> {
-        use object_store::Error::{AlreadyExists, NotImplemented, Precondition};
-        match self.put_in_mode(key, body, PutMode::Create).await {
-            Ok(()) => Ok(true),
-            Err(AlreadyExists { .. } | Precondition { .. }) => Ok(false),
-            Err(NotImplemented { .. }) => Err(ObjectError::new(Cause::Unsupported, "a conditional PUT")),
-            Err(error) => Err(self.put_error(key, &error)),
+        use object_store::Error::{AlreadyExists, NotImplemented};
+        let failure = match self.put_in_mode(key, body, PutMode::Create).await {
+            Ok(()) => return Ok(true),
+            // WebDAV's 409 has passed through the crate, which has made the collections above.
+            Err(error @ AlreadyExists { .. }) => self.error(key, &error).with_cause(Cause::Exists),
+            Err(NotImplemented { .. }) => ObjectError::new(Cause::Unsupported, "a conditional PUT"),
+            Err(error) => self.put_error(key, &error),
+        };
+        if failure.is(Cause::Exists) {
+            self.confirm_existence(key, failure).await.map(|()| false)
+        } else {
+            Err(failure)
         }
     }
 

@@ -19,7 +19,7 @@ use super::conditions::{Attempts, Conditions};
 use super::habits::{BLOCKS_FOLDER, Habits};
 use super::pace::Direction;
 use super::rates::{Flow, Rates};
-use super::refusals::Refusals;
+use super::refusals::{Refusals, Request};
 use super::scheduler::{Priority, Scheduler, Transfer};
 use super::transfers::Transfers;
 use super::{Body, Cause, Extent, ObjectError, ObjectStore, PendingDeletes};
@@ -241,12 +241,14 @@ impl RetryStore {
         };
         let Requests { places, scheduler, rates, .. } = &self.requests;
         let result = if self.has_atomic_puts && key.starts_with(BLOCKS_FOLDER) {
-            let transfer = Transfer { direction: Direction::Put, len: body.len() as u64, priority: Priority::Demand };
+            let locks_name = attempts.is_some_and(|attempts| self.conditions.applies_to(attempts));
+            let len = body.len() as u64;
+            let transfer = Transfer { direction: Direction::Put, len, priority: Priority::Demand, locks_name };
             scheduler.hedged(places, &rates.uploads, transfer, request).await
         } else {
             request().await
         };
-        self.refusals.of_put(result)
+        self.refusals.of(Request::Put, result)
     }
 
     /// With `attempts`, the put is conditional. False: the key has an object.
@@ -267,12 +269,12 @@ impl RetryStore {
         Ok(is_new)
     }
 
-    /// An attempt of any other request.
+    /// An attempt of a request that neither puts nor reads an object.
     fn judged<'a, T>(
         &'a self,
         request: impl Future<Output = Result<T, ObjectError>> + 'a,
     ) -> impl Future<Output = Result<T, ObjectError>> + 'a {
-        request.map(|result| self.refusals.of(result))
+        request.map(|result| self.refusals.of(Request::Other, result))
     }
 }
 
@@ -322,7 +324,7 @@ impl Requests {
     {
         let (places, rate) = (&self.places, &self.rates.downloads);
         let _under_way = self.scheduler.admit(rate, len, priority).await;
-        let transfer = Transfer { direction: Direction::Read, len, priority };
+        let transfer = Transfer { direction: Direction::Read, len, priority, locks_name: false };
         let hedged = || self.scheduler.hedged(places, rate, transfer, &request);
         let attempt_once = || self.reads.attempt(self.scheduler.attempt(hedged()));
         let body = self.reads.whole(self.policy.retry(Some(places), "get", key, len, attempt_once)).await?;
@@ -377,9 +379,12 @@ impl ObjectStore for RetryStore {
             Extent::Whole { len } => *len,
             Extent::Range(range) => range.end.saturating_sub(range.start),
         };
-        let request = || match &extent {
-            Extent::Whole { .. } => self.judged(self.inner.get(key)),
-            Extent::Range(range) => self.judged(self.inner.get_range(key, range.clone())),
+        let request = || {
+            let read = match &extent {
+                Extent::Whole { .. } => self.inner.get(key),
+                Extent::Range(range) => self.inner.get_range(key, range.clone()),
+            };
+            read.map(|result| self.refusals.of(Request::Read, result))
         };
         let body = self.requests.read(key, len, priority, request).await?;
         if let Extent::Whole { .. } = extent {

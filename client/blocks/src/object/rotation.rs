@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_proto::pb;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use std::fmt;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -19,6 +19,8 @@ use tokio::time::{Instant, timeout};
 /// A store that refuses everything costs the cluster one query in this time.
 const ASK_PAUSE: Duration = Duration::from_secs(1);
 const ASK_DEADLINE: Duration = Duration::from_secs(3);
+/// For this long after a denial, an object that is reported missing may be one that was denied.
+const DENIAL_LASTS: Duration = Duration::from_secs(5);
 
 type Ask = Box<dyn Fn() -> BoxFuture<'static, Option<pb::Storage>> + Send + Sync>;
 
@@ -27,6 +29,8 @@ pub struct Rotation {
     ask: Ask,
     /// When the last query has ended. Locked during a query.
     asked: tokio::sync::Mutex<Option<Instant>>,
+    /// When a denied read was last taken for a missing object.
+    denied: Mutex<Option<Instant>>,
     /// Empty for a store without credentials.
     current: OnceLock<Arc<RwLock<Current>>>,
 }
@@ -48,7 +52,8 @@ struct Current {
 impl Rotation {
     /// `ask` returns the storage settings that the cluster has now.
     pub fn new(ask: Ask) -> Arc<Rotation> {
-        Arc::new(Rotation { ask, asked: tokio::sync::Mutex::default(), current: OnceLock::new() })
+        let asked = tokio::sync::Mutex::default();
+        Arc::new(Rotation { ask, asked, denied: Mutex::default(), current: OnceLock::new() })
     }
 
     pub(super) fn wrap(
@@ -89,6 +94,13 @@ impl Rotation {
     /// Whether the credentials in use are those of a reader or writer, which neither list nor delete.
     pub(crate) fn is_limited(&self) -> bool {
         self.current.get().is_some_and(|current| current.read().storage.role() != pb::KeyRole::Full)
+    }
+
+    /// The length of a round of retries, if a denial was just taken for a missing object. Otherwise zero.
+    pub(crate) fn denial_wait(&self) -> Duration {
+        let is_recent = self.denied.lock().is_some_and(|denied| denied.elapsed() < DENIAL_LASTS);
+        let current = self.current.get().filter(|_| is_recent);
+        current.map_or(Duration::ZERO, |current| current.read().connector.policy.deadline)
     }
 
     async fn refresh(&self) {
@@ -145,6 +157,7 @@ impl RotatingStore {
             return error;
         }
         tracing::debug!(key, %error, "keys that may not list cannot tell a denied object from a missing one");
+        *self.rotation.denied.lock() = Some(Instant::now());
         ObjectError::new(Cause::Missing, key)
     }
 }

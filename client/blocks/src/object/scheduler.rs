@@ -47,6 +47,9 @@ pub struct Transfer<'a> {
     /// About so many bytes.
     pub len: u64,
     pub priority: Priority<'a>,
+    /// The store may lock the name while the request runs, as MinIO does for a conditional put. A second request would
+    /// wait for that lock, so it ends the first one.
+    pub locks_name: bool,
 }
 
 #[derive(Debug)]
@@ -124,7 +127,7 @@ impl Scheduler {
         &self,
         places: &Semaphore,
         rate: &Rate,
-        Transfer { direction, len, priority }: Transfer<'_>,
+        Transfer { direction, len, priority, locks_name }: Transfer<'_>,
         request: impl Fn() -> F,
     ) -> Result<T, ObjectError>
     where
@@ -132,6 +135,14 @@ impl Scheduler {
     {
         let start = Instant::now();
         let late = self.pace.lock().late(direction, len);
+        let replaced = Notify::new();
+        let first = async {
+            tokio::select! {
+                biased;
+                answer = request() => Some(answer),
+                () = replaced.notified(), if locks_name => None,
+            }
+        };
         let second = async {
             match late {
                 Late::After(time) => tokio::time::sleep(time).await,
@@ -144,17 +155,22 @@ impl Scheduler {
             metrics::counter!(HEDGES).increment(1);
             let first = Attempt::current();
             first.report(false);
+            if locks_name {
+                replaced.notify_one();
+                tokio::task::yield_now().await;
+            }
             // A second body that gets stuck must not count as the first one, which would get more time for that.
-            let progress = if direction == Direction::Put { Arc::default() } else { first.progress.clone() };
+            let is_beside_body = direction == Direction::Put && !locks_name;
+            let progress = if is_beside_body { Arc::default() } else { first.progress.clone() };
             let hedge = Attempt::hedge(progress);
-            let answer = hedge.clone().scope(self.attempt(request())).await.ok();
-            hedge.report(answer.is_some());
-            answer
+            let answer = hedge.clone().scope(self.attempt(request())).await;
+            hedge.report(answer.is_ok());
+            (answer.is_ok() || locks_name).then_some(answer)
         };
         let answer = tokio::select! {
             biased;
-            first = request() => first?,
-            Some(answer) = second => answer,
+            Some(answer) = first => answer?,
+            Some(answer) = second => answer?,
         };
         self.pace.lock().measured(direction, len, start.elapsed());
         Ok(answer)
@@ -169,7 +185,7 @@ mod tests {
     use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
     fn transfer(direction: Direction) -> Transfer<'static> {
-        Transfer { direction, len: 1000, priority: Priority::Demand }
+        Transfer { direction, len: 1000, priority: Priority::Demand, locks_name: false }
     }
 
     #[tokio::test(start_paused = true)]
@@ -222,6 +238,23 @@ mod tests {
         assert_eq!(sent.swap(0, Relaxed), 201);
         futures::future::join_all((0..200).map(|_| read(|_| true))).await;
         assert!(sent.load(Relaxed) <= 210);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_second_put_ends_the_first_one_that_holds_the_lock_of_the_name() {
+        for answer in [Ok(()), Err(ObjectError::unavailable("reset"))] {
+            let name = tokio::sync::Mutex::new(());
+            let sent = AtomicU32::new(0);
+            let request = || async {
+                let _lock = name.try_lock().expect("no other put runs");
+                if sent.fetch_add(1, Relaxed) == 0 { std::future::pending().await } else { answer.clone() }
+            };
+            let put = Transfer { locks_name: true, ..transfer(Direction::Put) };
+            let scheduler = Scheduler::new(8);
+            let places = Semaphore::new(8);
+            let rate = Rate::default();
+            assert_eq!(Attempt::new(true).scope(scheduler.hedged(&places, &rate, put, request)).await, answer);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -4,22 +4,29 @@
 //! A certificate that is itself among the trusted ones may have two traits that rustls refuses and curl accepts: it is
 //! marked as an authority, or has its host only in the common name. `openssl req -x509` gives it both. Its dates, its
 //! name and the server's key are always verified.
+//!
+//! Before a certificate is refused, the trusted ones are loaded again. So a running mount accepts the new certificate
+//! of its store as soon as the operator has installed it.
 
+use parking_lot::Mutex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 /// The object identifier 2.5.4.3 in DER.
 const COMMON_NAME: [u8; 5] = [0x06, 0x03, 0x55, 0x04, 0x03];
+/// One HTTP client loads the trusted certificates at most once in this time. A machine has about 150 of them.
+const RELOAD_PAUSE: Duration = Duration::from_secs(2);
 
 /// The TLS settings of one HTTP client.
 pub fn config() -> Result<ClientConfig, Error> {
     let provider = Arc::new(crypto::aws_lc_rs::default_provider());
-    let verifier = Verifier { algorithms: provider.signature_verification_algorithms, trusted: OnceLock::new() };
+    let verifier = Verifier { algorithms: provider.signature_verification_algorithms, trusted: Mutex::default() };
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let mut config = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth();
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
@@ -32,13 +39,14 @@ struct Trusted {
     certificates: Vec<CertificateDer<'static>>,
     /// The same, as issuers of others.
     roots: RootCertStore,
+    loaded: Instant,
 }
 
 impl Trusted {
     fn new(certificates: Vec<CertificateDer<'static>>) -> Trusted {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(certificates.iter().cloned());
-        Trusted { certificates, roots }
+        Trusted { certificates, roots, loaded: Instant::now() }
     }
 }
 
@@ -47,14 +55,15 @@ impl Trusted {
 struct Verifier {
     algorithms: WebPkiSupportedAlgorithms,
     /// Loaded at the first handshake, so plain HTTP needs no certificates.
-    trusted: OnceLock<Trusted>,
+    trusted: Mutex<Option<Arc<Trusted>>>,
 }
 
 impl Verifier {
     /// A failure to load them is not cached: the process may only be short of file descriptors.
-    fn trusted(&self) -> Result<&Trusted, Error> {
-        if let Some(trusted) = self.trusted.get() {
-            return Ok(trusted);
+    fn trusted(&self, age_max: Duration) -> Result<Arc<Trusted>, Error> {
+        let mut known = self.trusted.lock();
+        if let Some(trusted) = known.as_ref().filter(|trusted| trusted.loaded.elapsed() < age_max) {
+            return Ok(trusted.clone());
         }
         let loaded = rustls_native_certs::load_native_certs();
         for error in &loaded.errors {
@@ -63,20 +72,17 @@ impl Verifier {
         if loaded.certs.is_empty() {
             return Err(CertificateError::UnknownIssuer.into());
         }
-        Ok(self.trusted.get_or_init(|| Trusted::new(loaded.certs)))
+        Ok(known.insert(Arc::new(Trusted::new(loaded.certs))).clone())
     }
-}
 
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
+    fn verify(
         &self,
+        Trusted { certificates, roots, .. }: &Trusted,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         host: &ServerName<'_>,
-        _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Trusted { certificates, roots } = self.trusted()?;
         let is_pinned = certificates.iter().any(|trusted| trusted[..] == certificate[..]);
         let parsed = ParsedCertificate::try_from(certificate)?;
         match verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, self.algorithms.all) {
@@ -89,6 +95,20 @@ impl ServerCertVerifier for Verifier {
             verified => verified?,
         }
         Ok(ServerCertVerified::assertion())
+    }
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        host: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let verify = |age_max| self.verify(&*self.trusted(age_max)?, certificate, intermediates, host, now);
+        verify(Duration::MAX).or_else(|_| verify(RELOAD_PAUSE))
     }
 
     fn verify_tls12_signature(
@@ -137,7 +157,6 @@ fn has_common_name(certificate: &CertificateDer<'_>, host: &ServerName<'_>) -> b
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     /// A certificate for store.test that is valid for two days.
     fn self_signed(more: &str) -> CertificateDer<'static> {
@@ -152,7 +171,7 @@ mod tests {
 
     fn accepts(trusted: &CertificateDer<'static>, shown: &CertificateDer<'_>, host: &str, in_days: i64) -> bool {
         let algorithms = crypto::aws_lc_rs::default_provider().signature_verification_algorithms;
-        let verifier = Verifier { algorithms, trusted: Trusted::new(vec![trusted.clone()]).into() };
+        let verifier = Verifier { algorithms, trusted: Some(Arc::new(Trusted::new(vec![trusted.clone()]))).into() };
         let time = Duration::from_secs(UnixTime::now().as_secs().saturating_add_signed(in_days * 86_400));
         let host = ServerName::try_from(host).expect("a name");
         verifier.verify_server_cert(shown, &[], &host, &[], UnixTime::since_unix_epoch(time)).is_ok()

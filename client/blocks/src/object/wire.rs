@@ -6,16 +6,17 @@
 
 use super::answers::{self, Read};
 use super::attempt::Attempt;
+use super::classify::{self, Intent};
 use super::habits::Habits;
 use super::pool::Pool;
 use super::progress::{self, PIECE_BYTES};
 use super::raw_page;
 use super::receipt::check_receipt;
 use super::refusals::Refusals;
+use super::reply::{self, Reply};
 use super::retry::RetryPolicy;
-use super::verdict::{self, Intent, Reply};
 use super::witness::{self, Witness};
-use super::{Cause, ObjectError, batch, http, listing, transport, uploads};
+use super::{Cause, ObjectError, Outcome, batch, http, listing, transport, uploads};
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use futures::TryStreamExt;
@@ -39,6 +40,8 @@ const ALL_DELETED: &str = "<DeleteResult><Deleted><Key>all</Key></Deleted></Dele
 
 /// Alibaba's store has this in the place of If-None-Match, and answers 409.
 pub const FORBID_OVERWRITE: &str = "x-oss-forbid-overwrite";
+/// Headers with which a put demands that its name is free.
+const CONDITIONS: [&str; 3] = ["if-none-match", "x-goog-if-generation-match", FORBID_OVERWRITE];
 
 #[derive(Clone, Debug, Default)]
 pub struct Connector {
@@ -101,11 +104,15 @@ impl HttpService for Wire {
         } else {
             self.once(&request).await
         };
-        let mut response = answer.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
-        // Some servers say so if the collection above is missing. After a 409 the crate makes it.
-        if self.own.only_creates && response.status() == StatusCode::PRECONDITION_FAILED && self.lacks(&request).await {
-            *response.status_mut() = StatusCode::CONFLICT;
-        }
+        let response = match answer {
+            // Some servers fail the condition if the collection above is missing. After a 409 the crate makes it.
+            Err(error) if self.own.only_creates && error.is(Cause::Exists) && self.lacks(&request).await => {
+                let mut response = HttpResponse::new(error.to_string().into());
+                *response.status_mut() = StatusCode::CONFLICT;
+                response
+            }
+            answer => answer.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?,
+        };
         if raw_page::is_wanted(&request) && response.status().is_success() {
             return Err(raw_page::past_parser(response.into_body().bytes().await?));
         }
@@ -147,14 +154,25 @@ impl Wire {
             let url = request.uri().to_string();
             let place = url.split('?').next().unwrap_or_default();
             let error = error.map_detail(|detail| format!("{} {place}: {detail}", request.method()));
-            // `check_origin` has examined all other refusals.
-            let is_unproven = error.cause().is_some_and(Cause::is_before_store);
-            if is_unproven && (is_listing(request) || self.doubts(request)) {
-                self.own.refusals.of_error(error)
-            } else {
-                error
-            }
+            let may_be_outage = error.cause().is_some_and(|cause| self.may_be_outage(request, cause));
+            if may_be_outage { self.own.refusals.of_error(error) } else { error }
         })
+    }
+
+    /// Whether `Refusals` decides about this failure here, because no `RetryStore` above does. `check_origin` has
+    /// examined all other refusals.
+    fn may_be_outage(&self, request: &HttpRequest, cause: Cause) -> bool {
+        if cause.is_before_store() {
+            return is_listing(request) || self.doubts(request);
+        }
+        // The repetition of a listing would have the same signature, and WebDAV has no token to renew.
+        let is_signed_again = !is_listing(request) && !self.is_webdav();
+        let is_stale = cause.outcome() == Outcome::NewCredentials || cause == Cause::ClockSkew;
+        is_stale && is_signed_again && !self.own.habits.has_blocks()
+    }
+
+    fn is_webdav(&self) -> bool {
+        self.own.witness.as_ref().is_some_and(|witness| witness.is_webdav)
     }
 
     async fn exchange(&self, request: &HttpRequest) -> Result<HttpResponse, ObjectError> {
@@ -187,10 +205,8 @@ impl Wire {
 
     /// The few failures that the crate handles itself.
     fn status_for_crate(&self, request: &HttpRequest, reply: &Reply) -> Option<StatusCode> {
-        let is_webdav = self.own.witness.as_ref().is_some_and(|witness| witness.is_webdav);
+        let is_webdav = self.is_webdav();
         let asks_for_token = request.headers().contains_key("x-aws-ec2-metadata-token-ttl-seconds");
-        let conditions = ["if-none-match", "x-goog-if-generation-match", FORBID_OVERWRITE];
-        let is_conditional = conditions.into_iter().any(|name| request.headers().contains_key(name));
         match (request.method().as_str(), reply.status.as_u16()) {
             // Another request has just made the collection.
             ("MKCOL", 405) => Some(StatusCode::CREATED),
@@ -199,8 +215,6 @@ impl Wire {
             ("PUT" | "MKCOL" | "COPY", 409) | ("GET" | "HEAD", 405) if is_webdav => Some(reply.status),
             ("PUT", 403) if asks_for_token && self.own.tries_imds_v1 => Some(reply.status),
             ("GET", 412) if request.headers().contains_key("if-match") => Some(reply.status),
-            // The object exists, or another put is making it.
-            ("PUT", 409 | 412) if is_conditional => Some(reply.status),
             _ => None,
         }
     }
@@ -218,6 +232,7 @@ impl Wire {
         let error = reply.error();
         match error.cause() {
             Some(Cause::Throttled) => self.own.habits.notice_busy(),
+            Some(cause) if cause.outcome() == Outcome::NewCredentials => self.own.refusals.note_refused_token(),
             Some(Cause::TooLarge) if reply.status == 413 => return too_large(request.body().content_length()),
             _ => {}
         }
@@ -280,7 +295,7 @@ impl Wire {
     /// is there. The store may have come back just now, so only a second refusal counts.
     async fn check_origin(&self, request: &HttpRequest, reply: &Reply) -> Result<bool, ObjectError> {
         let status = reply.status;
-        let is_doubted = verdict::may_be_of_proxy(status.as_u16()) && self.doubts(request);
+        let is_doubted = classify::may_be_of_proxy(status.as_u16()) && self.doubts(request);
         let needs_witness = is_doubted || matches!(status.as_u16(), 404 | 410);
         let Some(witness) = needs_witness.then(|| self.witness(request)).flatten() else { return Ok(false) };
         let is_marked = witness::is_marked(request.method(), reply);
@@ -365,7 +380,7 @@ impl Answer {
             bytes.extend_from_slice(if bytes.is_empty() { piece.trim_ascii_start() } else { &piece });
         }
         let body = String::from_utf8_lossy(&bytes).into_owned();
-        if head.status.is_success() && verdict::element(&body, "Code").is_none() {
+        if head.status.is_success() && reply::element(&body, "Code").is_none() {
             return Ok(Answer::Success(HttpResponse::from_parts(head, body.into())));
         }
         let target = request.uri().to_string();
@@ -386,6 +401,7 @@ fn broken(error: HttpError) -> ObjectError {
 fn intent_of(request: &HttpRequest) -> Intent {
     match request.method().as_str() {
         "GET" | "POST" if is_listing(request) || is_batch(request) => Intent::Bucket,
+        "PUT" if CONDITIONS.iter().any(|name| request.headers().contains_key(*name)) => Intent::Create,
         "PUT" | "POST" | "MKCOL" if !is_copy(request) => Intent::Write,
         _ => Intent::Access,
     }

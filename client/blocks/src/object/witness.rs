@@ -5,7 +5,8 @@
 //! route refuses that request in the same way, and a store does not.
 
 use super::ObjectError;
-use super::verdict::{self, Reply};
+use super::classify;
+use super::reply::Reply;
 use holdfast_common::error::with_causes;
 use object_store::client::{HttpClient, HttpError, HttpRequest, HttpRequestBody, HttpResponse};
 use object_store::{HeaderMap, HeaderValue};
@@ -60,7 +61,7 @@ impl Witness {
     ) -> Result<(), ObjectError> {
         let reply = self.request(client, &self.url).await?;
         let status = reply.status().as_u16();
-        let has_failed = verdict::may_pass(status);
+        let has_failed = classify::may_pass(status);
         let is_absent = has_failed || matches!(status, 404 | 410) || reply.status() == refusal;
         if !is_absent || (status == 404 && has_store_header(reply.headers())) {
             return Ok(());

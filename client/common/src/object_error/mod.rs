@@ -3,7 +3,7 @@
 
 mod cause;
 
-pub use cause::Cause;
+pub use cause::{Cause, Outcome};
 
 use std::fmt::{self, Display};
 use std::io;
@@ -65,9 +65,9 @@ impl ObjectError {
         match cause {
             Cause::Missing => ObjectError::NotFound(reason.detail),
             Cause::Throttled => ObjectError::Busy { reason, retry_after: Duration::ZERO },
-            Cause::Transient | Cause::DamagedBody | Cause::Misstored | Cause::PortClosed => {
-                ObjectError::Unavailable(reason)
-            }
+            // A disk or a server that fails one read may serve the next one, so damage gets a round of retries.
+            Cause::Corrupt => ObjectError::Unavailable(reason),
+            _ if cause.outcome() == Outcome::Repeat => ObjectError::Unavailable(reason),
             _ => ObjectError::Refused(reason),
         }
     }
@@ -82,6 +82,16 @@ impl ObjectError {
 
     pub fn busy(detail: impl Display, retry_after: Duration) -> ObjectError {
         ObjectError::Busy { reason: Reason::new(None, detail), retry_after }
+    }
+
+    /// The same detail with another cause.
+    pub fn with_cause(self, cause: Cause) -> ObjectError {
+        match self {
+            ObjectError::NotFound(key) => ObjectError::new(cause, key),
+            ObjectError::Refused(reason) | ObjectError::Unavailable(reason) | ObjectError::Busy { reason, .. } => {
+                ObjectError::new(cause, reason.detail)
+            }
+        }
     }
 
     pub fn with_source(self, source: io::Error) -> ObjectError {
@@ -138,7 +148,7 @@ impl ObjectError {
         match self {
             ObjectError::NotFound(_) => false,
             ObjectError::Refused(_) => self.is(Cause::NoDirectory),
-            ObjectError::Unavailable(_) | ObjectError::Busy { .. } => !self.cause().is_some_and(Cause::is_own_refusal),
+            ObjectError::Unavailable(_) | ObjectError::Busy { .. } => self.cause().is_none_or(Cause::is_outage),
         }
     }
 

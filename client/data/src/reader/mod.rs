@@ -133,6 +133,7 @@ impl<M: MetaApi> Reader<M> {
             let (plan, _) = self.plan(inode, range.clone(), view).await?;
             match self.fetcher.gather(plan, Manner::Whole).await {
                 Err(error) if patience.tries_again(&error).await => {}
+                Err(error) if patience.outlasts_denial(&error, self.fetcher.store().bucket.denial_wait()).await => {}
                 result => break result,
             }
         };

@@ -130,6 +130,12 @@ fn store_error(error: &ObjectError) -> Status {
     }
 }
 
+/// The holder waits only for a store that is away. The store's own refusal of a read fails the program.
+fn read_error(error: &ObjectError) -> Status {
+    let status = unavailable("read a block", error);
+    if error.is_outage() { status } else { Status::permission_denied(status.message()) }
+}
+
 /// The same answer for all causes, so that it tells nothing about what the token may not see.
 fn not_shown() -> Status {
     count_refusal("read");
@@ -163,6 +169,7 @@ impl Blocks {
                 tracing::warn!(token = self.holder.id, ino = placement.ino, %error, "a block is damaged or gone");
                 Err(not_shown())
             }
+            Err(ClientError::Object(error)) => Err(read_error(&error)),
             Err(error) => Err(unavailable("read a block", &error)),
         }
     }
@@ -175,7 +182,7 @@ impl Blocks {
         match self.proxy.bucket.get_range(name, range, Priority::Demand).await {
             Ok(bytes) => Ok(vec![bytes]),
             Err(BlockError::Flawed(..)) => Err(not_shown()),
-            Err(BlockError::Store(error)) => Err(unavailable("read a block", &error)),
+            Err(BlockError::Store(error)) => Err(read_error(&error)),
         }
     }
 

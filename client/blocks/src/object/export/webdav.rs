@@ -6,15 +6,16 @@ use super::{
     Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, content_type, folders, inspected, keys, ranges, too_long,
 };
 use crate::object::attempt::Attempt;
+use crate::object::classify::{self, Intent};
 use crate::object::permissions::Permissions;
 use crate::object::pool::Pool;
 use crate::object::refusals::Refusals;
 use crate::object::remote::Cleaner;
+use crate::object::reply::Reply;
 use crate::object::retry::RetryPolicy;
 use crate::object::settings::Settings;
 use crate::object::source::Listing;
 use crate::object::source::server::Server;
-use crate::object::verdict::{self, Intent, Reply};
 use crate::object::witness::Witness;
 use crate::object::{Cause, ObjectError, http, kinds, listing, transport};
 use async_trait::async_trait;
@@ -119,7 +120,7 @@ impl Webdav {
             StatusCode::NOT_FOUND => true,
             // The collection exists.
             StatusCode::METHOD_NOT_ALLOWED if method == "MKCOL" => false,
-            _ => self.refusals.need_proof() && verdict::may_be_of_proxy(status.as_u16()),
+            _ => self.refusals.need_proof() && classify::may_be_of_proxy(status.as_u16()),
         }
     }
 
@@ -187,7 +188,7 @@ impl Webdav {
         let body = String::from_utf8_lossy(&body);
         match body.rsplit_once("HTTP/1.1 ").and_then(|(_, rest)| rest.get(..3)?.parse().ok()) {
             // Apache answers 500 if it may not write its database of properties.
-            Some(inner) if inner != 500 && verdict::may_pass(inner) => {
+            Some(inner) if inner != 500 && classify::may_pass(inner) => {
                 Err(ObjectError::new(Cause::Transient, format!("the server answers {inner} for a property")))
             }
             inner => Ok(inner == Some(200)),

@@ -1,41 +1,13 @@
-//! Classifies a failed reply, by its status and its error code. The name of an object never changes the result.
+//! A failed reply of a store: its error code for `classify`, and its text for people. The name of an object never
+//! changes the code.
 
+use super::classify::{DAMAGED_BODY, Intent, THROTTLED, TRANSIENT, classify};
 use super::{Cause, ObjectError};
 use object_store::HeaderMap;
 use percent_encoding::percent_decode_str;
 use reqwest::StatusCode;
 use std::time::{Duration, SystemTime};
 
-/// Codes that mean the same with any status.
-const CODES: [(&str, Cause); 13] = [
-    ("NoSuchBucket", Cause::NoBucket),
-    ("ContainerNotFound", Cause::NoBucket),
-    ("InvalidAccessKeyId", Cause::UnknownKey),
-    ("SignatureDoesNotMatch", Cause::WrongSecret),
-    ("AccessDenied", Cause::Denied),
-    ("SecondLevelDomainForbidden", Cause::NeedsVirtualHost),
-    ("PathStyleDomainForbidden", Cause::NeedsVirtualHost),
-    ("InvalidObjectState", Cause::Archived),
-    ("BlobArchived", Cause::Archived),
-    ("BlobBeingRehydrated", Cause::Archived),
-    ("EntityTooLarge", Cause::TooLarge),
-    ("NoSuchUpload", Cause::Refused),
-    ("InternalError", Cause::Transient),
-];
-const MISSING: [&str; 2] = ["NoSuchKey", "BlobNotFound"];
-// These are parts of codes, in lower case. Each store and token service has its own variants.
-const THROTTLED: [&str; 8] =
-    ["slowdown", "throttl", "ratelimit", "requestlimit", "connectionlimit", "toomanyrequests", "busy", "unavailable"];
-const TRANSIENT: [&str; 7] = [
-    "timeout",
-    "timedout",
-    "incompletebody",
-    "connectionclosed",
-    "idpcommunicationerror",
-    "operationaborted",
-    "conditionalrequestconflict",
-];
-const DAMAGED: [&str; 2] = ["digest", "mismatch"];
 /// MinIO, Ceph, Backblaze, Garage and Swift have no common code for a full disk or quota. Some only have words.
 const FULL: [&str; 8] = [
     "(os error 28)",
@@ -47,19 +19,11 @@ const FULL: [&str; 8] = [
     "quota is reached",
     "exceeds quota",
 ];
+/// Azure has one code for an expired token, a wrong clock and a wrong signature. These words tell the last two.
+const AZURE_CLOCK: &str = "request date header too";
+const AZURE_SIGNATURE: &str = "the mac signature";
 /// How much of a body goes into an error message.
 const QUOTE_BYTES_MAX: usize = 1000;
-
-/// What a request wants.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Intent {
-    /// To read, copy or delete an object, which may be missing.
-    #[default]
-    Access,
-    Write,
-    /// To list a bucket, or to delete many of its objects.
-    Bucket,
-}
 
 /// A reply that reports a failure, or one such entry in the reply to a batch.
 #[derive(Clone, Debug, Default)]
@@ -77,22 +41,6 @@ pub fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     Some(xml.split_once(&format!("<{name}>"))?.1.split_once('<')?.0)
 }
 
-/// Whether the same request may succeed soon, as far as the status tells.
-pub fn may_pass(status: u16) -> bool {
-    match status {
-        // WebDAV's 423 is a lock of another client.
-        408 | 423 | 425 | 429 | 499 => true,
-        501 | 505 | 507 | 511 => false,
-        status => status >= 500,
-    }
-}
-
-/// Whether a proxy may refuse with this status while its store is away. The others are retried anyway, or are about the
-/// request itself: its password, its condition, its size or its range.
-pub fn may_be_of_proxy(status: u16) -> bool {
-    status >= 300 && !may_pass(status) && !matches!(status, 304 | 401 | 412..=414 | 416 | 507)
-}
-
 impl Reply {
     fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
@@ -103,61 +51,37 @@ impl Reply {
         element(&self.body, "Code").or_else(|| self.header("x-ms-error-code")).map(str::trim)
     }
 
-    /// Whether the body has one of these phrases, and not as an echo of the request.
-    fn mentions(&self, phrases: &[&str]) -> bool {
+    /// The first of these phrases that the body has, and not as an echo of the request.
+    fn mentioned(&self, phrases: &[&'static str]) -> Option<&'static str> {
         let body = self.body.to_ascii_lowercase();
         let target = percent_decode_str(&self.target).decode_utf8_lossy().to_ascii_lowercase();
-        phrases.iter().any(|phrase| body.contains(phrase) && !target.contains(phrase))
+        phrases.iter().copied().find(|phrase| body.contains(phrase) && !target.contains(phrase))
     }
 
-    fn code_has(&self, parts: &[&str]) -> bool {
-        match self.code().map(str::to_ascii_lowercase) {
-            Some(code) => parts.iter().any(|part| code.contains(part)),
+    /// The code that S3 has for what this reply says in words or in a header.
+    fn implied_code(&self) -> Option<&'static str> {
+        let is_wasabi = self.header("server").is_some_and(|server| server.starts_with("Wasabi"));
+        match (self.status.as_u16(), self.code()) {
+            _ if self.intent.writes() && self.mentioned(&FULL).is_some() => Some("QuotaExceeded"),
+            (408 | 500.., _) if self.retry_after().is_some() => Some("SlowDown"),
+            (_, Some("AuthenticationFailed")) if self.mentioned(&[AZURE_CLOCK]).is_some() => {
+                Some("RequestTimeTooSkewed")
+            }
+            (_, Some("AuthenticationFailed")) => self.mentioned(&[AZURE_SIGNATURE]).map(|_| "SignatureDoesNotMatch"),
             // Token services have their codes in JSON.
-            None => matches!(self.status.as_u16(), 400 | 409) && self.mentions(parts),
+            (400 | 409, None) if let Some(part) = self.mentioned(&THROTTLED).or(self.mentioned(&TRANSIENT)) => {
+                Some(part)
+            }
+            (400, None) if let Some(part) = self.mentioned(&DAMAGED_BODY) => Some(part),
+            // Wasabi throttles with 400, and drops requests with 410. The reply to a HEAD has no code.
+            (400, None) if is_wasabi => Some("SlowDown"),
+            (410, None) if self.headers.contains_key("x-amz-request-id") => Some("ConnectionClosed"),
+            _ => None,
         }
     }
 
     pub fn cause(&self) -> Cause {
-        let status = self.status.as_u16();
-        if status == 507 || (self.intent == Intent::Write && (self.code_has(&FULL) || self.mentions(&FULL))) {
-            return Cause::Full;
-        }
-        let asks_for_pause = (status >= 500 || status == 408) && self.retry_after().is_some();
-        if matches!(status, 429 | 503) || asks_for_pause || self.code_has(&THROTTLED) {
-            return Cause::Throttled;
-        }
-        if may_pass(status) || self.code_has(&TRANSIENT) {
-            return Cause::Transient;
-        }
-        let known = CODES.iter().find(|(code, _)| Some(*code) == self.code());
-        known.map_or_else(|| self.cause_by_status(), |(_, cause)| *cause)
-    }
-
-    fn cause_by_status(&self) -> Cause {
-        let has_code = self.code().is_some();
-        let is_missing = self.code().is_some_and(|code| MISSING.contains(&code));
-        let is_wasabi = self.header("server").is_some_and(|server| server.starts_with("Wasabi"));
-        match self.status.as_u16() {
-            200 if is_missing && self.intent == Intent::Access => Cause::Missing,
-            301..=303 | 307 | 308 => Cause::Misdirected,
-            400 if self.code_has(&DAMAGED) => Cause::DamagedBody,
-            // Wasabi throttles with 400, and drops requests with 410. The reply to a HEAD has no code.
-            400 if is_wasabi && !has_code => Cause::Throttled,
-            410 if !is_missing && (has_code || self.headers.contains_key("x-amz-request-id")) => Cause::Transient,
-            404 | 410 => match self.intent {
-                Intent::Access => Cause::Missing,
-                Intent::Write => Cause::Transient,
-                Intent::Bucket => Cause::NoBucket,
-            },
-            413 => Cause::TooLarge,
-            416 => Cause::BeyondEnd,
-            // WebDAV has no codes for wrong credentials and an unmet condition.
-            401 | 412 => Cause::Refused,
-            _ if has_code => Cause::Refused,
-            405 | 501 => Cause::Unsupported,
-            _ => Cause::Unexplained,
-        }
+        classify(self.intent, self.status.as_u16(), self.implied_code().or_else(|| self.code()))
     }
 
     pub fn error(&self) -> ObjectError {
@@ -215,6 +139,7 @@ impl Reply {
 
 #[cfg(test)]
 mod tests {
+    use super::super::classify::CODES;
     use super::*;
     use object_store::HeaderValue;
 
@@ -225,8 +150,8 @@ mod tests {
 
     #[test]
     fn the_status_and_the_code_decide_whatever_the_object_is_called() {
-        let names = CODES.iter().map(|(code, _)| code).chain(&THROTTLED).chain(&TRANSIENT).chain(&DAMAGED).chain(&FULL);
-        for name in names {
+        let names = [&THROTTLED[..], &TRANSIENT, &DAMAGED_BODY, &FULL].concat();
+        for name in CODES.iter().map(|(code, _)| *code).chain(names) {
             for (status, code, cause) in [
                 (400, "RequestTimeout", Cause::Transient),
                 (400, "RequestRateLimitExceeded", Cause::Throttled),
@@ -254,6 +179,18 @@ mod tests {
         assert_eq!(reply(410, &[]).cause(), Cause::Missing);
         assert_eq!(reply(410, &[("x-amz-request-id", "1")]).cause(), Cause::Transient);
         assert_eq!(reply(404, &[("x-ms-error-code", "ContainerNotFound")]).cause(), Cause::NoBucket);
+    }
+
+    #[test]
+    fn only_its_words_tell_a_wrong_clock_from_a_wrong_key_on_azure() {
+        for (words, cause) in [
+            ("Request date header too old", Cause::ClockSkew),
+            ("The MAC signature found", Cause::WrongSecret),
+            ("", Cause::Unauthenticated),
+        ] {
+            let body = format!("<Error><Code>AuthenticationFailed</Code><Message>{words}</Message></Error>");
+            assert_eq!(Reply { body, ..reply(403, &[]) }.cause(), cause);
+        }
     }
 
     #[test]
