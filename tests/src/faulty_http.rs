@@ -34,6 +34,8 @@ pub enum Fault {
     Redirect(u16, String),
     /// The proxy answers 301, and names this region of the bucket.
     Moved(&'static str),
+    /// The store's data servers are away: a request for an object that exists, and each put, get 500. Others pass.
+    DataAway,
     /// The connection is reset, and nothing is forwarded.
     Reset,
     /// The request is forwarded, but the client gets a reset in place of the reply.
@@ -234,6 +236,8 @@ fn serve(mut client: TcpStream, target: u16, manner: Manner, shared: &Mutex<Shar
     let refused = refused.or_else(|| foreign.iter().find_map(|switch| switch.request(&request)));
     let fault = note(shared, &method, &path, &seen).or(refused);
     request.set("connection", "close");
+    let needs_data = || method == "PUT" || forwards_to_success(&request, target);
+    let fault = if fault == Some(Fault::DataAway) { needs_data().then_some(Fault::INTERNAL_ERROR) } else { fault };
     if let Some(reply) = refuse(fault.as_ref()) {
         match reply {
             Some(text) => drop(client.write_all(text.as_bytes())),
@@ -264,6 +268,12 @@ fn serve(mut client: TcpStream, target: u16, manner: Manner, shared: &Mutex<Shar
         }
     }
     answer(client, reply, &path, fault.as_ref(), shared);
+}
+
+/// Whether the request reads an object that the server has.
+fn forwards_to_success(request: &Message, target: u16) -> bool {
+    let reads_object = request.word(0) == "GET" && !request.word(1).contains('?');
+    reads_object && forward(request, target).is_some_and(|reply| reply.word(1).starts_with('2'))
 }
 
 fn is_healed(shared: &Mutex<Shared>) -> bool {

@@ -1,7 +1,9 @@
 //! Nemeses: faults that are injected for a while and then healed. Each returns evidence of whether it took effect.
 
 use crate::run::world::World;
+use holdfast_tests::faulty_http::Fault;
 use holdfast_tests::torn_disk::Hang;
+use partial_store::Partial;
 use rand::rngs::StdRng;
 use serde_json::{Map, Value, json};
 use std::ops::Range;
@@ -16,6 +18,7 @@ mod logs;
 mod members;
 mod names;
 mod network;
+mod partial_store;
 mod process;
 mod relay;
 mod slow_link;
@@ -172,6 +175,20 @@ kinds! {
         store::Spoil::of(store::How::WrongBytes);
     "store-loses", "the object store acknowledges objects, but does not keep them", LosingStore,
         store::Spoil::of(store::How::Loses);
+    "store-data-away", "the object store fails for its objects, and still answers for missing names", Store,
+        Partial::of_any_request(Fault::DataAway);
+    "store-throttles", "the object store answers some requests with SlowDown", Store,
+        Partial::of_any_request(Fault::SLOW_DOWN);
+    "store-token-expired", "the object store calls the credentials of some requests expired", Store,
+        Partial::of_any_request(Fault::EXPIRED_TOKEN);
+    "store-clock-skew", "the object store refuses the time of some requests", Store,
+        Partial::of_any_request(Fault::CLOCK_SKEW);
+    "store-denies", "the object store denies some requests for a moment", Store,
+        Partial::of_any_request(Fault::DENIED);
+    "store-refuses-puts", "the object store refuses some puts with 412, although their names are free", Store,
+        Partial::of_puts(Fault::BREAKS_RULE);
+    "store-holds-puts", "some puts get no answer, and reach the object store late", Store,
+        Partial::of_puts(Fault::Held);
     "group-kill", "kill -9 of a member of the cache group", Client, group::Spoil::of(group::How::Kill);
     "group-pause", "SIGSTOP of a member of the cache group", Client, group::Spoil::of(group::How::Pause);
     "group-damage", "bits flip in the blocks on the disk of a member of the cache group", Client,

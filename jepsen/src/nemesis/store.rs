@@ -18,7 +18,7 @@ const NICE: libc::c_int = -10;
 /// The object store. Clients reach it at an address of the cluster's network.
 pub struct Store {
     host: String,
-    proxy: FaultyHttp,
+    pub(super) proxy: FaultyHttp,
     /// Dropping it deletes the objects.
     pub(crate) server: S3Server,
 }
