@@ -1,13 +1,17 @@
-//! Reads the reply to a request that deletes many objects. Its status is a success even if no object was deleted.
+//! Pure: the body of a request that deletes many objects, and its reply. The status of the reply is a success even if
+//! no object was deleted.
 //!
 //! S3 deletes up to 256 objects in one request, and only those that fail are retried. The client switches to single
 //! deletions if the store refuses three batches in a row while single deletions work. So an outage does not cause that
 //! switch.
 
 use super::classify::Intent;
-use super::reply::{Reply, element};
-use super::{Cause, ObjectError};
+use super::reply::Reply;
+use super::{Cause, ObjectError, xml};
 use object_store::HeaderMap;
+use object_store::client::HttpRequest;
+use object_store::path::Path;
+use quick_xml::escape::partial_escape;
 
 /// How a reply names an object of its request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,13 +24,51 @@ pub enum Item {
 }
 
 /// The objects of a batch that are left.
-#[derive(Debug, thiserror::Error)]
-#[error("{error}")]
+#[derive(Debug)]
 pub struct Undeleted {
     pub items: Vec<Item>,
     /// That of the first one, unless another one was throttled.
-    #[source]
     pub error: ObjectError,
+}
+
+/// A failure of the whole request.
+impl From<ObjectError> for Undeleted {
+    fn from(error: ObjectError) -> Undeleted {
+        Undeleted { items: vec![Item::Unknown], error }
+    }
+}
+
+/// The body of S3's DeleteObjects.
+pub(super) fn for_s3(paths: &[Path]) -> String {
+    let object = |path: &Path| format!("<Object><Key>{}</Key></Object>", partial_escape(path.as_ref()));
+    let objects = paths.iter().map(object).collect::<Vec<_>>().concat();
+    format!(r#"<Delete xmlns="http://s3.amazonaws.com/doc/2006-03-01/">{objects}</Delete>"#)
+}
+
+/// The body of Azure's Blob Batch, which has a signed request for each object.
+pub(super) fn for_azure(deletes: &[HttpRequest], boundary: &str) -> String {
+    let mut body = String::new();
+    for (position, delete) in deletes.iter().enumerate() {
+        let target = delete.uri().path_and_query().map_or("/", |target| target.as_str());
+        body += &format!("--{boundary}\r\nContent-Type: application/http\r\nContent-Transfer-Encoding: binary\r\n");
+        body += &format!("Content-ID: {position}\r\n\r\nDELETE {target} HTTP/1.1\r\n");
+        for (name, value) in delete.headers() {
+            body += &format!("{}: {}\r\n", capitalised(name.as_str()), value.to_str().unwrap_or_default());
+        }
+        body += "\r\n\r\n";
+    }
+    body + &format!("--{boundary}--\r\n")
+}
+
+/// Azure minds the case of header names inside a batch.
+fn capitalised(name: &str) -> String {
+    let mut text = name.to_owned();
+    for start in std::iter::once(0).chain(name.match_indices('-').map(|(at, _)| at + 1)) {
+        if let Some(letter) = text.get_mut(start..=start) {
+            letter.make_ascii_uppercase();
+        }
+    }
+    text
 }
 
 fn undeleted(failures: impl Iterator<Item = (Item, Reply)>) -> Option<Undeleted> {
@@ -43,18 +85,21 @@ fn undeleted(failures: impl Iterator<Item = (Item, Reply)>) -> Option<Undeleted>
 
 /// Reads S3's `DeleteResult`. None: all objects are gone.
 pub fn of_s3(body: &str) -> Option<Undeleted> {
-    let last_tag = body.trim_end().rsplit('<').next().unwrap_or_default();
-    let is_empty = last_tag.starts_with("DeleteResult") && last_tag.ends_with("/>");
-    if last_tag != "/DeleteResult>" && !is_empty {
-        let reply = Reply { intent: Intent::Bucket, body: body.to_owned(), ..Reply::default() };
-        return Some(Undeleted { items: vec![Item::Unknown], error: reply.error() });
-    }
-    undeleted(body.split("<Error").skip(1).map(|rest| {
-        let entry = rest.split("</Error>").next().unwrap_or_default().trim_start_matches('>');
-        let path = element(entry, "Key").and_then(|key| quick_xml::escape::unescape(key).ok());
-        let item = path.map_or(Item::Unknown, |path| Item::Path(path.into_owned()));
-        (item, Reply { body: entry.to_owned(), ..Reply::default() })
+    let document = xml::parse(body);
+    let Some(result) = document.top.children("DeleteResult").next().filter(|_| document.is_whole) else {
+        return Some(Reply { intent: Intent::Bucket, body: body.to_owned(), ..Reply::default() }.error().into());
+    };
+    undeleted(result.children("Error").map(|entry| {
+        let item = entry.find("Key").map_or(Item::Unknown, |key| Item::Path(key.text.clone()));
+        let quote = |name| Some(format!("<{name}>{}</{name}>", partial_escape(entry.value(name)?)));
+        let body = ["Key", "Code", "Message"].into_iter().filter_map(quote).collect();
+        (item, Reply { body, ..Reply::default() })
     }))
+}
+
+/// How many objects Azure's reply answers for.
+pub(super) fn count_of_azure(body: &str) -> usize {
+    body.split("\r\n--").filter_map(azure_part).count()
 }
 
 /// The same for Azure's multipart reply, which has one HTTP response for each object.
@@ -89,6 +134,17 @@ mod tests {
         let left = of_azure(&body).expect("some have failed");
         assert_eq!(left.items, [Item::Position(1), Item::Position(3)]);
         assert_eq!(left.error.cause(), Some(Cause::Throttled));
+    }
+
+    #[test]
+    fn a_key_is_escaped_in_the_request_of_s3_and_found_again_in_its_reply() {
+        let key = "a&b/<Error>";
+        let request = for_s3(&[Path::parse(key).expect("a path")]);
+        assert_eq!(xml::parse(&request).top.value("Key"), Some(key));
+        let reply = "<DeleteResult><Error><Key>a&amp;b/&lt;Error&gt;</Key><Code>SlowDown</Code></Error></DeleteResult>";
+        let left = of_s3(reply).expect("one has failed");
+        assert_eq!(left.items, [Item::Path(key.to_owned())]);
+        assert!(left.error.is(Cause::Throttled));
     }
 
     #[test]

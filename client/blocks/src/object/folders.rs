@@ -1,10 +1,10 @@
 //! The two folders that a typed bucket URL can mean (spelling.rs), and which of them has a volume's objects.
 
-use super::kinds;
+use super::endpoint::Endpoint;
 use super::open::settings_of;
 use super::settings::bucket_url;
 use super::spelling::{self, MARK};
-use futures::TryStreamExt;
+use super::{ObjectError, kinds};
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use object_store::path::Path;
@@ -75,15 +75,31 @@ pub async fn has_objects_in_any_spelling(storage: &pb::Storage, prefix: &str) ->
     has_objects(storage, prefix).await
 }
 
-/// Lists one page at most.
+/// Lists a bucket only up to its first object.
 async fn has_objects(storage: &pb::Storage, prefix: &str) -> Result<bool, ClientError> {
     let (settings, _) = settings_of(storage)?;
     let opened = kinds::open(&settings)?;
     let below = spelling::key_prefix(&storage.url, &opened.path, prefix);
-    let first = opened.bucket.list(Some(&below)).try_next().await;
-    match first.map_err(|error| settings.cleaner().error(prefix, &error)) {
+    let has_some = if opened.endpoint.has_pages() {
+        has_keys(&opened.endpoint, &below).await
+    } else {
+        settings.remote(prefix, opened).list("").await.map(|objects| !objects.is_empty())
+    };
+    match has_some {
         // A policy may allow only one of the folders. Wrong credentials fail the command's next request.
         Err(failure) if !failure.is_retryable() => Ok(false),
-        first => Ok(first?.is_some()),
+        has_some => Ok(has_some?),
     }
+}
+
+/// A page may be empty although more follow.
+async fn has_keys(endpoint: &Endpoint, folder: &Path) -> Result<bool, ObjectError> {
+    let prefix = spelling::with_slash(folder);
+    let mut page = endpoint.list_page(&prefix, None).await?;
+    while page.entries.is_empty()
+        && let Some(token) = page.next.take()
+    {
+        page = endpoint.list_page(&prefix, Some(&token)).await?;
+    }
+    Ok(!page.entries.is_empty())
 }

@@ -1,10 +1,12 @@
 //! Builds the client of each kind of object store, from a volume's storage settings (listed in `open`).
 
+use super::endpoint::{Dialect, Endpoint};
 use super::http::CONNECT_MAX;
 use super::machine;
 use super::renewal::patient;
 use super::rules::RulesReader;
 use super::settings::{BucketUrl, MACHINE, Opened, Settings, bucket_url};
+use super::signer::Signer;
 use super::wire::{Connector, FORBID_OVERWRITE};
 use super::witness::Witness;
 use crate::codec::base64;
@@ -12,7 +14,7 @@ use holdfast_common::error::ClientError;
 use holdfast_daemon::text_file;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::AzureConfigKey;
-use object_store::gcp::{GcpCredential, GoogleCloudStorageBuilder};
+use object_store::gcp::{GcpCredential, GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::http::HttpBuilder;
 use object_store::{BackoffConfig, ClientOptions, HeaderMap, HeaderValue, RetryConfig, StaticCredentialProvider};
 use percent_encoding::percent_decode_str;
@@ -33,6 +35,11 @@ fn no_retry() -> RetryConfig {
 fn client_options() -> ClientOptions {
     // `RetryStore` also limits the time of a request.
     ClientOptions::new().with_connect_timeout(CONNECT_MAX).with_timeout_disabled()
+}
+
+/// Whether a flag of a builder is set. It may have any spelling of the environment.
+fn is_on(value: Option<String>) -> bool {
+    value.is_some_and(|value| matches!(value.to_ascii_lowercase().as_str(), "true" | "1" | "on" | "yes" | "y"))
 }
 
 /// The client of any kind of store but a directory.
@@ -61,7 +68,7 @@ fn s3(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
         builder.get_config_value(&AmazonS3ConfigKey::ImdsV1Fallback).is_some_and(|value| value != "false");
     let mut builder = builder
         .with_client_options(client_options())
-        .with_http_connector(connector)
+        .with_http_connector(connector.clone())
         .with_retry(no_retry())
         .with_bucket_name(&place.bucket)
         .with_region(region)
@@ -73,13 +80,42 @@ fn s3(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     // A signed body costs a SHA-256 of every block. With TLS it adds nothing. Without TLS, the signature shows the
     // store that a body was damaged on the way, which would lose data. `tuning` finds out whether a CRC does that too.
     let tls = !plain_http(place.endpoint.as_deref());
-    builder = builder.with_unsigned_payload(settings.flag_or("unsigned_payload", tls)?);
+    let signs_payload = !settings.flag_or("unsigned_payload", tls)?;
+    builder = builder.with_unsigned_payload(!signs_payload);
     if let Some(checksum) = s3_checksum(settings, &place)? {
         builder = builder.with_checksum_algorithm(checksum);
     }
     if let Some(endpoint) = &place.endpoint {
         builder = builder.with_endpoint(endpoint);
     }
+    let builder = with_s3_keys(builder, settings)?;
+    let build = |builder: AmazonS3Builder| builder.build().map_err(|error| settings.unusable(&error));
+    let creating = place.endpoint.as_deref().filter(|endpoint| is_of_alibaba(endpoint)).map(|endpoint| {
+        let mut headers = HeaderMap::new();
+        headers.insert(FORBID_OVERWRITE, HeaderValue::from_static("true"));
+        let options = client_options().with_allow_http(plain_http(Some(endpoint))).with_default_headers(headers);
+        build(builder.clone().with_client_options(options)).map(|bucket| Arc::new(bucket) as _)
+    });
+    let creating = creating.transpose()?;
+    let bucket = build(builder)?;
+    let (signer, rules) = if settings.flag("skip_signature")? {
+        (Signer::None, None)
+    } else {
+        let credentials = bucket.credentials().clone();
+        let region = region.to_owned();
+        let rules = RulesReader { url: bucket_url.clone(), region: region.clone(), credentials: credentials.clone() };
+        let requester_pays = settings.flag("request_payer")?;
+        (Signer::S3 { credentials, region, signs_payload, requester_pays }, Some(rules))
+    };
+    let options = client_options().with_allow_http(!tls);
+    let endpoint = Endpoint::new(Dialect::S3, &bucket_url, signer, &connector, &options, settings.cleaner());
+    let endpoint = endpoint.map_err(|error| settings.unusable(&error))?;
+    let deletes_in_batches = !settings.flag("disable_bulk_delete")?;
+    Ok(Opened { creating, deletes_in_batches, rules, ..Opened::new(bucket, endpoint, place.path) })
+}
+
+/// Adds the credentials, and the key of the store's encryption.
+fn with_s3_keys(mut builder: AmazonS3Builder, settings: &Settings<'_>) -> Result<AmazonS3Builder, ClientError> {
     if let Some(key) = settings.get("access_key_id") {
         builder = builder.with_access_key_id(key);
     }
@@ -96,27 +132,12 @@ fn s3(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
         }
     }
     check_headers(&builder)?;
-    let build = |builder: AmazonS3Builder| builder.build().map_err(|error| settings.unusable(&error));
     if settings.flag(MACHINE)? {
         let fresh = builder.clone();
         let own = patient(&settings.connector, move || Ok(fresh.clone().build()?.credentials().clone()));
         builder = builder.with_credentials(own.map_err(|error| settings.unusable(&error))?);
     }
-    let bulk: Option<Arc<dyn object_store::ObjectStore>> = match settings.flag("disable_bulk_delete")? {
-        true => None,
-        false => Some(Arc::new(build(builder.clone().with_disable_bulk_delete(false))?)),
-    };
-    let creating = place.endpoint.as_deref().filter(|endpoint| is_of_alibaba(endpoint)).map(|endpoint| {
-        let mut headers = HeaderMap::new();
-        headers.insert(FORBID_OVERWRITE, HeaderValue::from_static("true"));
-        let options = client_options().with_allow_http(plain_http(Some(endpoint))).with_default_headers(headers);
-        build(builder.clone().with_client_options(options)).map(|bucket| Arc::new(bucket) as _)
-    });
-    let creating = creating.transpose()?;
-    let bucket = build(builder)?;
-    let reader = RulesReader { url: bucket_url, region: region.to_owned(), credentials: bucket.credentials().clone() };
-    let rules = (!settings.flag("skip_signature")?).then_some(reader);
-    Ok(Opened { bulk, creating, rules, ..Opened::with_pages(bucket, place.path) })
+    Ok(builder)
 }
 
 fn is_of_alibaba(endpoint: &str) -> bool {
@@ -129,11 +150,13 @@ fn s3_bucket_url(builder: &AmazonS3Builder, place: &BucketUrl, region: &str, is_
     let endpoint =
         of_machine.or(place.endpoint.clone()).or_else(|| builder.get_config_value(&AmazonS3ConfigKey::Endpoint));
     let bucket = &place.bucket;
+    let is_dualstack = is_on(builder.get_config_value(&AmazonS3ConfigKey::UseDualstackEndpoint));
+    let service = if is_dualstack { "s3.dualstack" } else { "s3" };
     match (endpoint.as_deref().map(|endpoint| endpoint.trim_end_matches('/')), is_in_host) {
         (Some(endpoint), true) => endpoint.to_owned(),
         (Some(endpoint), false) => format!("{endpoint}/{bucket}"),
-        (None, true) => format!("https://{bucket}.s3.{region}.amazonaws.com"),
-        (None, false) => format!("https://s3.{region}.amazonaws.com/{bucket}"),
+        (None, true) => format!("https://{bucket}.{service}.{region}.amazonaws.com"),
+        (None, false) => format!("https://{service}.{region}.amazonaws.com/{bucket}"),
     }
 }
 
@@ -172,11 +195,12 @@ fn paid_by(settings: &Settings<'_>) -> Result<ClientOptions, ClientError> {
 
 fn gs(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     let place = bucket_url(url, "gs")?;
-    // Batches belong to another API, which servers that imitate Google lack.
+    let options = paid_by(settings)?.with_allow_http(plain_http(place.endpoint.as_deref()));
+    let connector = settings.connector_to(place.witness());
     let mut builder = GoogleCloudStorageBuilder::new()
         .with_disable_bulk_delete(true)
-        .with_client_options(paid_by(settings)?.with_allow_http(plain_http(place.endpoint.as_deref())))
-        .with_http_connector(settings.connector_to(place.witness()))
+        .with_client_options(options.clone())
+        .with_http_connector(connector.clone())
         .with_retry(no_retry())
         .with_bucket_name(&place.bucket);
     if settings.flag("skip_signature")? {
@@ -210,8 +234,20 @@ fn gs(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
         let own = patient(&settings.connector, move || Ok(fresh.clone().build()?.credentials().clone()));
         builder = builder.with_credentials(own.map_err(|error| settings.unusable(&error))?);
     }
+    let url = format!("{}/{}", google_server(&builder, &place), place.bucket);
     let bucket = builder.build().map_err(|error| settings.unusable(&error))?;
-    Ok(Opened::with_pages(bucket, place.path))
+    let signer = Signer::Google(bucket.credentials().clone());
+    let endpoint = Endpoint::new(Dialect::Google, &url, signer, &connector, &options, settings.cleaner());
+    Ok(Opened::new(bucket, endpoint.map_err(|error| settings.unusable(&error))?, place.path))
+}
+
+/// The server to which crate object_store sends the requests for objects. The key of an emulator may name it.
+fn google_server(builder: &GoogleCloudStorageBuilder, place: &BucketUrl) -> String {
+    let of_key = || {
+        let key = builder.get_config_value(&GoogleConfigKey::ServiceAccountKey)?;
+        Some(serde_json::from_str::<serde_json::Value>(&key).ok()?["gcs_base_url"].as_str()?.to_owned())
+    };
+    place.endpoint.clone().or_else(of_key).unwrap_or_else(|| "https://storage.googleapis.com".to_owned())
 }
 
 fn azure(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
@@ -233,11 +269,13 @@ fn azure(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     } else {
         machine::plain_azure()
     };
+    let options = client_options().with_allow_http(plain_http(place.endpoint.as_deref()));
+    let connector = settings.connector_to(place.witness());
     let mut builder = builder
-        .with_client_options(client_options().with_allow_http(plain_http(place.endpoint.as_deref())))
-        .with_http_connector(settings.connector_to(place.witness()))
+        .with_client_options(options.clone())
+        .with_http_connector(connector.clone())
         .with_retry(no_retry())
-        .with_account(account)
+        .with_account(&account)
         .with_container_name(&place.bucket);
     if let Some(endpoint) = &place.endpoint {
         builder = builder.with_endpoint(endpoint.clone());
@@ -255,8 +293,14 @@ fn azure(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
         let own = patient(&settings.connector, move || Ok(fresh.clone().build()?.credentials().clone()));
         builder = builder.with_credentials(own.map_err(|error| settings.unusable(&error))?);
     }
-    let opened = Opened::with_pages(builder.build().map_err(|error| settings.unusable(&error))?, place.path);
-    Ok(Opened { bulk: Some(opened.bucket.clone()), ..opened })
+    let server = builder.get_config_value(&AzureConfigKey::Endpoint);
+    let server = server.unwrap_or_else(|| format!("https://{account}.blob.core.windows.net"));
+    let url = format!("{}/{}", server.trim_end_matches('/'), place.bucket);
+    let is_public = is_on(builder.get_config_value(&AzureConfigKey::SkipSignature));
+    let bucket = builder.build().map_err(|error| settings.unusable(&error))?;
+    let signer = Signer::Azure { credentials: (!is_public).then(|| bucket.credentials().clone()), account };
+    let endpoint = Endpoint::new(Dialect::Azure, &url, signer, &connector, &options, settings.cleaner());
+    Ok(Opened::new(bucket, endpoint.map_err(|error| settings.unusable(&error))?, place.path))
 }
 
 /// The options of a client of WebDAV, with its password.
@@ -279,11 +323,13 @@ fn webdav(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     if !url.starts_with("http://") && !url.starts_with("https://") {
         return Err(ClientError::Usage(format!("bucket URL {url:?}: for webdav, write http(s)://host/path")));
     }
+    let options = webdav_options(settings)?;
+    let connector = settings.connector_to(Witness::of_collection(url));
     let build = |only_creates| {
         HttpBuilder::new()
             .with_url(url)
-            .with_client_options(webdav_options(settings)?)
-            .with_http_connector(Connector { only_creates, ..settings.connector_to(Witness::of_collection(url)) })
+            .with_client_options(options.clone())
+            .with_http_connector(Connector { only_creates, ..connector.clone() })
             .with_retry(no_retry())
             .build()
             .map_err(|error| settings.unusable(&error))
@@ -293,7 +339,9 @@ fn webdav(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     // The crate's requests are relative to the URL, but its listings are relative to the server.
     let below = Url::parse(url).map_err(|error| ClientError::Usage(format!("bucket URL {url:?}: {error}")))?;
     let listed_below = percent_decoded(below.path()).into_owned();
-    Ok(Opened { listed_below: Some(listed_below), creating, ..Opened::new(bucket, String::new()) })
+    let endpoint = Endpoint::new(Dialect::Webdav, url, Signer::None, &connector, &options, settings.cleaner());
+    let endpoint = endpoint.map_err(|error| settings.unusable(&error))?;
+    Ok(Opened { listed_below: Some(listed_below), creating, ..Opened::new(bucket, endpoint, String::new()) })
 }
 
 /// Decodes %XX in a URL's path. Returns the path itself if the result is not UTF-8.

@@ -1,9 +1,9 @@
 //! Pure: reads a page of a listing of S3, Google, Azure or WebDAV. Keys stay exactly as the store has them.
 
+use super::xml::entity;
 use bytes::Bytes;
 use holdfast_proto::pb;
 use percent_encoding::{CONTROLS, percent_decode_str, percent_encode};
-use quick_xml::escape::resolve_xml_entity;
 use quick_xml::events::{BytesStart, Event};
 use std::borrow::Cow;
 use std::time::UNIX_EPOCH;
@@ -92,8 +92,7 @@ pub fn parse(xml: &[u8]) -> Result<Page, String> {
     }
 }
 
-/// Whether a reply is plain text, a web page or an error document. Crate object_store would take the last two for an
-/// empty listing.
+/// Whether a reply is plain text, a web page or an error document, as a proxy sends them in an outage.
 pub(super) fn is_error_page(xml: &[u8]) -> bool {
     let (text, _) = decode(xml);
     let mut reader = quick_xml::Reader::from_str(&text);
@@ -113,15 +112,6 @@ pub(super) fn is_error_page(xml: &[u8]) -> bool {
 fn decode(xml: &[u8]) -> (Cow<'_, str>, bool) {
     let (text, _, has_wrong_letters) = encoding_rs::UTF_8.decode(xml);
     (text, has_wrong_letters)
-}
-
-/// S3 also names characters that XML forbids, such as NUL.
-fn entity(name: &str) -> Option<char> {
-    match (name.strip_prefix("#x"), name.strip_prefix('#')) {
-        (Some(hex), _) => char::from_u32(u32::from_str_radix(hex, 16).ok()?),
-        (_, Some(decimal)) => char::from_u32(decimal.parse().ok()?),
-        _ => resolve_xml_entity(name)?.chars().next(),
-    }
 }
 
 impl Parser {

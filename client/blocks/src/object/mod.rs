@@ -17,7 +17,9 @@ mod answers;
 mod attempt;
 pub mod batch;
 mod classify;
+mod cleaner;
 mod conditions;
+mod endpoint;
 pub mod export;
 #[cfg(any(test, feature = "testing"))]
 pub mod fault;
@@ -39,7 +41,6 @@ pub mod privacy;
 mod progress;
 mod prove;
 pub mod rates;
-mod raw_page;
 mod receipt;
 mod refusals;
 mod refusing;
@@ -51,6 +52,7 @@ pub mod rotation;
 mod rules;
 mod scheduler;
 mod settings;
+mod signer;
 mod sizes;
 #[cfg(test)]
 mod slow_deletes_test;
@@ -65,6 +67,7 @@ mod uploads;
 mod verify;
 mod wire;
 mod witness;
+mod xml;
 
 pub use crate::body::Body;
 pub use attempt::Attempt;

@@ -22,10 +22,6 @@ impl PendingDeletes {
         self.0.lock().len()
     }
 
-    pub(super) fn narrow_to(&self, keys: BTreeSet<String>) {
-        *self.0.lock() = keys;
-    }
-
     pub(super) fn remove(&self, key: &str) {
         self.0.lock().remove(key);
     }

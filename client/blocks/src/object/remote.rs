@@ -3,11 +3,12 @@
 
 use super::attempt::Attempt;
 use super::batch::{Item, Undeleted};
+use super::cleaner::Cleaner;
+use super::endpoint::Endpoint;
 use super::habits::{BLOCKS_FOLDER, Habits};
 use super::pending::delete_each;
 use super::rates::Flow;
-use super::raw_page;
-use super::{Body, Cause, DELETE_ALL_MAX, ObjectError, ObjectStore, PendingDeletes, listing, sizes, transport};
+use super::{Body, Cause, ObjectError, ObjectStore, PendingDeletes, listing, sizes, spelling};
 use crate::buffer::AlignedBuf;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -25,16 +26,6 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// After so many refusals in a row, no request to delete several objects is sent any more: the store does not know it.
 const BULK_REFUSALS_MAX: usize = 3;
-/// Elements in which an error of S3 repeats the credentials of the request, also those that only the machine has.
-const ECHOES: [&str; 7] = [
-    "AWSAccessKeyId",
-    "Token-0",
-    "SignatureProvided",
-    "StringToSign",
-    "StringToSignBytes",
-    "CanonicalRequest",
-    "CanonicalRequestBytes",
-];
 /// Classes that bill each object for a month or more, and most of them for at least `BILLED_BYTES_MIN`.
 const COLD_CLASSES: [&str; 7] = ["STANDARD_IA", "ONEZONE_IA", "GLACIER_IR", "NEARLINE", "COLDLINE", "Cool", "Cold"];
 const BILLED_BYTES_MIN: usize = 128 << 10;
@@ -43,8 +34,9 @@ const LEVELS_MAX: usize = 8;
 
 pub struct RemoteStore {
     bucket: Arc<dyn object_store::ObjectStore>,
-    /// The same bucket, for requests that delete many objects.
-    bulk: Option<Arc<dyn object_store::ObjectStore>>,
+    endpoint: Endpoint,
+    /// Objects that one request deletes. None: each one needs a request of its own.
+    batch_max: Option<usize>,
     bulk_refusals: AtomicUsize,
     /// As `Opened::creating`.
     creating: Option<Arc<dyn object_store::ObjectStore>>,
@@ -62,45 +54,12 @@ impl fmt::Debug for RemoteStore {
     }
 }
 
-/// Removes secrets from messages, and the query part of URLs, which may have signatures and shared access keys.
-#[derive(Clone, Default)]
-pub struct Cleaner {
-    secrets: Vec<String>,
-}
-
-impl Cleaner {
-    pub fn new(secrets: impl Iterator<Item = String>) -> Self {
-        Cleaner { secrets: secrets.filter(|secret| secret.len() >= 4).collect() }
-    }
-
-    pub fn clean(&self, message: &str) -> String {
-        let mut hidden = self.secrets.iter().fold(message.to_string(), |text, secret| text.replace(secret, "***"));
-        for element in ECHOES {
-            let (open, close) = (format!("<{element}>"), format!("</{element}>"));
-            while let Some(start) = hidden.find(&open) {
-                let end = hidden[start..].find(&close).map_or(hidden.len(), |len| start + len + close.len());
-                hidden.replace_range(start..end, "");
-            }
-        }
-        let mut clean = String::with_capacity(hidden.len());
-        for word in hidden.split_inclusive(char::is_whitespace) {
-            match word.find("://").and_then(|_| word.find('?')) {
-                Some(at) => {
-                    clean.push_str(&word[..at]);
-                    clean.push_str("?... ");
-                }
-                None => clean.push_str(word),
-            }
-        }
-        clean.trim_end().to_string()
-    }
-}
-
 impl RemoteStore {
-    pub fn new(bucket: Arc<dyn object_store::ObjectStore>, prefix: Path, cleaner: Cleaner) -> Self {
+    pub fn new(bucket: Arc<dyn object_store::ObjectStore>, endpoint: Endpoint, prefix: Path, cleaner: Cleaner) -> Self {
         RemoteStore {
             bucket,
-            bulk: None,
+            endpoint,
+            batch_max: None,
             creating: None,
             bulk_refusals: AtomicUsize::new(0),
             prefix,
@@ -115,9 +74,9 @@ impl RemoteStore {
         RemoteStore { creating, ..self }
     }
 
-    /// For a store that can delete many objects with one request.
-    pub fn with_bulk(self, bulk: Option<Arc<dyn object_store::ObjectStore>>) -> Self {
-        RemoteStore { bulk, ..self }
+    /// Deletes many objects with one request, if that is allowed and the store can do it.
+    pub fn with_batches(self, are_allowed: bool) -> Self {
+        RemoteStore { batch_max: self.endpoint.batch_max().filter(|_| are_allowed), ..self }
     }
 
     /// What the replies tell about the store goes here.
@@ -185,22 +144,14 @@ impl RemoteStore {
     }
 }
 
-impl Cleaner {
-    /// An error of the crate as one of ours. `wire` has classified it, unless the crate had to see the reply.
-    pub fn error(&self, key: &str, error: &object_store::Error) -> ObjectError {
-        use object_store::Error;
-        let classified = match error {
-            Error::Generic { .. } | Error::JoinError { .. } => transport::classify(error),
-            Error::NotFound { .. } => ObjectError::new(Cause::Missing, key),
-            Error::AlreadyExists { .. } => ObjectError::new(Cause::Unexplained, with_causes(error)),
-            Error::Precondition { .. } => ObjectError::new(Cause::Refused, with_causes(error)),
-            _ => ObjectError::refused(with_causes(error)),
-        };
-        if classified.is(Cause::Missing) {
-            return ObjectError::new(Cause::Missing, key);
-        }
-        classified.map_detail(|detail| self.clean(detail))
-    }
+/// The positions of the objects that a failed batch has left. None: the reply does not tell.
+fn positions(undeleted: &Undeleted, paths: &[Path]) -> Option<BTreeSet<usize>> {
+    let position = |item: &Item| match item {
+        Item::Path(named) => paths.iter().position(|path| path.as_ref() == named),
+        Item::Position(position) => Some(*position).filter(|position| *position < paths.len()),
+        Item::Unknown => None,
+    };
+    undeleted.items.iter().map(position).collect()
 }
 
 /// Reads the body of a reply.
@@ -274,25 +225,18 @@ impl ObjectStore for RemoteStore {
     }
 
     async fn delete(&self, key: &str) -> Result<(), ObjectError> {
-        match self.bucket.delete(&self.path(key)).await.map_err(|error| self.error(key, &error)) {
-            Err(failure) if failure.is(Cause::Missing) => Ok(()),
-            other => other,
-        }
+        self.endpoint.delete(&*self.bucket, &self.path(key)).await
     }
 
     async fn delete_pending(&self, pending: &PendingDeletes) -> Result<(), ObjectError> {
-        let Some(bulk) = self.bulk.as_ref().filter(|_| self.bulk_refusals.load(Relaxed) < BULK_REFUSALS_MAX) else {
+        let Some(batch_max) = self.batch_max.filter(|_| self.bulk_refusals.load(Relaxed) < BULK_REFUSALS_MAX) else {
             return delete_each(self, pending).await;
         };
         let keys = pending.keys();
-        let Err(failure) = self.delete_at_once(bulk, &keys).await else {
+        let Err(error) = self.delete_batches(&keys, batch_max, pending).await else {
             self.bulk_refusals.store(0, Relaxed);
             return Ok(());
         };
-        if let Some(left) = self.left_of(&keys, &failure) {
-            pending.narrow_to(left);
-        }
-        let error = self.error("", &failure);
         // A busy store must not get hundreds of requests instead of one.
         if error.is_busy() {
             return Err(error);
@@ -319,52 +263,63 @@ impl ObjectStore for RemoteStore {
 
     async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {
         let path = self.path(prefix);
-        let listed: Vec<(Path, u64)> = match &self.levels_below {
+        let listed = match &self.levels_below {
             Some(below) => self.list_levels(path, below).await?,
-            None => {
-                let listed = self.bucket.list(Some(&path)).map_ok(|meta| (meta.location, meta.size));
-                listed.try_collect().await.map_err(|error| self.error(prefix, &error))?
-            }
+            None => self.list_pages(&path).await?,
         };
-        let key =
-            |path: Path| path.as_ref().get(self.prefix.as_ref().len()..).unwrap_or("").trim_start_matches('/').into();
+        let key = |path: String| path.get(self.prefix.as_ref().len()..).unwrap_or("").trim_start_matches('/').into();
         Ok(listed.into_iter().map(|(path, size)| (key(path), size)).collect())
     }
 }
 
 impl RemoteStore {
-    async fn delete_at_once(
+    /// Takes the keys that are gone out of `pending`. It ends at the first batch that fails.
+    async fn delete_batches(
         &self,
-        bulk: &Arc<dyn object_store::ObjectStore>,
         keys: &[String],
-    ) -> object_store::Result<()> {
-        let paths: Vec<_> = keys.iter().map(|key| Ok(self.path(key))).collect();
-        let mut deleted = bulk.delete_stream(futures::stream::iter(paths).boxed());
-        while let Some(one) = deleted.next().await {
-            match one {
-                Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
-                Err(error) => return Err(error),
+        batch_max: usize,
+        pending: &PendingDeletes,
+    ) -> Result<(), ObjectError> {
+        for keys in keys.chunks(batch_max) {
+            let paths: Vec<Path> = keys.iter().map(|key| self.path(key)).collect();
+            let deleted = self.endpoint.delete_batch(&paths).await;
+            let left =
+                deleted.as_ref().map_or_else(|undeleted| positions(undeleted, &paths), |()| Some(BTreeSet::new()));
+            for (position, key) in keys.iter().enumerate() {
+                if left.as_ref().is_some_and(|left| !left.contains(&position)) {
+                    pending.remove(key);
+                }
             }
+            deleted.map_err(|undeleted| undeleted.error)?;
         }
         Ok(())
     }
 
-    /// The keys that a failed batch has left. None: the reply does not tell.
-    fn left_of(&self, keys: &[String], failure: &object_store::Error) -> Option<BTreeSet<String>> {
-        // The crate may split more keys into several requests.
-        let undeleted = transport::sources::<Undeleted>(failure).next().filter(|_| keys.len() <= DELETE_ALL_MAX)?;
-        let paths: Vec<Path> = keys.iter().map(|key| self.path(key)).collect();
-        let position = |item: &Item| match item {
-            Item::Path(named) => paths.iter().position(|path| path.as_ref() == named),
-            Item::Position(position) => Some(*position),
-            Item::Unknown => None,
-        };
-        undeleted.items.iter().map(|item| keys.get(position(item)?).cloned()).collect()
+    /// All objects in a folder of a bucket, without the markers of folders.
+    async fn list_pages(&self, folder: &Path) -> Result<Vec<(String, u64)>, ObjectError> {
+        let prefix = spelling::with_slash(folder);
+        let mut found = Vec::new();
+        let mut token = None;
+        loop {
+            let page = self.endpoint.list_page(&prefix, token.as_deref()).await?;
+            for entry in page.entries.into_iter().filter(|entry| !entry.key.ends_with(b"/")) {
+                let key = String::from_utf8_lossy(&entry.key).into_owned();
+                let obstacle = entry.obstacle.filter(|obstacle| *obstacle != listing::ARCHIVED);
+                if let Some(why) = obstacle.or((!key.starts_with(&prefix)).then_some("it is in another folder")) {
+                    return Err(ObjectError::refused(format!("the listing of {prefix:?} has {key:?}, but {why}")));
+                }
+                found.push((key, entry.size));
+            }
+            token = page.next;
+            if token.is_none() {
+                return Ok(found);
+            }
+        }
     }
 
     /// Lists a tree one directory at a time. Many servers refuse to list a whole tree, or list only its first level.
     /// Listed paths begin with `below`.
-    async fn list_levels(&self, top: Path, below: &str) -> Result<Vec<(Path, u64)>, ObjectError> {
+    async fn list_levels(&self, top: Path, below: &str) -> Result<Vec<(String, u64)>, ObjectError> {
         let (mut found, mut level) = (Vec::new(), vec![top]);
         while !level.is_empty() {
             let listings = std::mem::take(&mut level).into_iter().map(|directory| self.children(directory, below));
@@ -372,7 +327,7 @@ impl RemoteStore {
             while let Some(children) = listings.try_next().await? {
                 for (path, size) in children {
                     match size {
-                        Some(size) => found.push((path, size)),
+                        Some(size) => found.push((path.to_string(), size)),
                         None => level.push(path),
                     }
                 }
@@ -381,14 +336,11 @@ impl RemoteStore {
         Ok(found)
     }
 
-    /// The objects in one directory with their sizes, and the directories in it. The crate's own parser refuses many
-    /// listings that RFC 4918 allows.
+    /// The objects in one directory with their sizes, and the directories in it.
     async fn children(&self, directory: Path, below: &str) -> Result<Vec<(Path, Option<u64>)>, ObjectError> {
-        let page = raw_page::take(self.bucket.list_with_delimiter(Some(&directory)).await);
-        let Some(page) = page.map_err(|error| self.error(directory.as_ref(), &error))? else { return Ok(Vec::new()) };
-        let unreadable = |why| ObjectError::refused(format!("the listing of {directory} cannot be read: {why}"));
+        let Some(page) = self.endpoint.list_collection(&directory).await? else { return Ok(Vec::new()) };
         let (depth, mut children) = (directory.parts().count() + 1, Vec::new());
-        for entry in listing::parse(&page).map_err(unreadable)?.entries {
+        for entry in page.entries {
             let key = str::from_utf8(&entry.key).ok().and_then(|key| key.trim_start_matches('/').strip_prefix(below));
             // A directory also lists itself, and a server may list more than one level.
             let is_child = |path: &Path| path.prefix_matches(&directory) && path.parts().count() == depth;
@@ -405,23 +357,5 @@ impl RemoteStore {
             children.push((path, size));
         }
         Ok(children)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn messages_carry_neither_secrets_nor_query_strings() {
-        let cleaner = Cleaner::new(["hunter22".to_string()].into_iter());
-        let clean = cleaner.clean("put with hunter22 at https://h/c/b?sig=abc%2F failed");
-        assert_eq!(clean, "put with *** at https://h/c/b?... failed");
-    }
-
-    #[test]
-    fn causes_are_told_once_and_on_one_line() {
-        let error = object_store::Error::Generic { store: "S3", source: "disk\n on fire".into() };
-        assert_eq!(with_causes(&error), "Generic S3 error: disk on fire");
     }
 }

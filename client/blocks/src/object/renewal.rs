@@ -5,8 +5,8 @@
 //! A token that the store refuses is dropped, whatever its age. Crate object_store measures that age with a clock that
 //! stands still during a suspend, and cannot be told to forget a token. So its provider is replaced by a new one.
 
+use super::cleaner::Cleaner;
 use super::refusals::Refusals;
-use super::remote::Cleaner;
 use super::retry::RetryPolicy;
 use super::wire::Connector;
 use super::{Cause, ObjectError, transport};

@@ -2,7 +2,7 @@
 //! changes the code.
 
 use super::classify::{DAMAGED_BODY, Intent, THROTTLED, TRANSIENT, classify};
-use super::{Cause, ObjectError};
+use super::{Cause, ObjectError, xml};
 use object_store::HeaderMap;
 use percent_encoding::percent_decode_str;
 use reqwest::StatusCode;
@@ -36,19 +36,19 @@ pub struct Reply {
     pub body: String,
 }
 
-/// The text of the first element of this name.
-pub fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
-    Some(xml.split_once(&format!("<{name}>"))?.1.split_once('<')?.0)
-}
-
 impl Reply {
     fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
 
+    /// The text of an element of the error document.
+    pub fn element(&self, name: &str) -> Option<String> {
+        xml::parse(&self.body).top.value(name).map(str::to_owned)
+    }
+
     /// The error code of S3, Google or Azure.
-    pub fn code(&self) -> Option<&str> {
-        element(&self.body, "Code").or_else(|| self.header("x-ms-error-code")).map(str::trim)
+    pub fn code(&self) -> Option<String> {
+        self.element("Code").or_else(|| Some(self.header("x-ms-error-code")?.trim().to_owned()))
     }
 
     /// The first of these phrases that the body has, and not as an echo of the request.
@@ -59,9 +59,9 @@ impl Reply {
     }
 
     /// The code that S3 has for what this reply says in words or in a header.
-    fn implied_code(&self) -> Option<&'static str> {
+    fn implied_code(&self, code: Option<&str>) -> Option<&'static str> {
         let is_wasabi = self.header("server").is_some_and(|server| server.starts_with("Wasabi"));
-        match (self.status.as_u16(), self.code()) {
+        match (self.status.as_u16(), code) {
             _ if self.intent.writes() && self.mentioned(&FULL).is_some() => Some("QuotaExceeded"),
             (408 | 500.., _) if self.retry_after().is_some() => Some("SlowDown"),
             (_, Some("AuthenticationFailed")) if self.mentioned(&[AZURE_CLOCK]).is_some() => {
@@ -81,7 +81,8 @@ impl Reply {
     }
 
     pub fn cause(&self) -> Cause {
-        classify(self.intent, self.status.as_u16(), self.implied_code().or_else(|| self.code()))
+        let code = self.code();
+        classify(self.intent, self.status.as_u16(), self.implied_code(code.as_deref()).or(code.as_deref()))
     }
 
     pub fn error(&self) -> ObjectError {
@@ -100,7 +101,8 @@ impl Reply {
         if let Some(pause) = self.retry_after() {
             text += &format!(" and asks to wait {} s", pause.as_secs());
         }
-        let mut quote = if self.body.trim().is_empty() { self.code().unwrap_or_default() } else { &self.body };
+        let code = self.header("x-ms-error-code").unwrap_or_default();
+        let mut quote = if self.body.trim().is_empty() { code } else { &self.body };
         if quote.len() > QUOTE_BYTES_MAX {
             // Half a secret would not be recognised and hidden.
             let end = quote.bytes().take(QUOTE_BYTES_MAX).rposition(|byte| matches!(byte, b' ' | b'<'));
@@ -125,8 +127,8 @@ impl Reply {
     }
 
     /// The region of the bucket, if S3 names another one than the request was signed for.
-    pub fn other_region(&self, request: &HeaderMap) -> Option<&str> {
-        let region = self.header("x-amz-bucket-region").or_else(|| element(&self.body, "Region"))?;
+    pub fn other_region(&self, request: &HeaderMap) -> Option<String> {
+        let region = self.header("x-amz-bucket-region").map(str::to_owned).or_else(|| self.element("Region"))?;
         let is_redirect = self.cause() == Cause::Misdirected;
         let is_other = match request.get("authorization").and_then(|signature| signature.to_str().ok()) {
             Some(signature) => (is_redirect || self.status == 400) && !signature.contains(&format!("/{region}/s3/")),

@@ -4,7 +4,7 @@
 use super::rates::Flow;
 use super::settings::Settings;
 use super::wire::Connector;
-use super::{Body, Cause, ObjectError, ObjectStore, PendingDeletes, kinds, machine};
+use super::{Body, Cause, ObjectError, ObjectStore, Outcome, PendingDeletes, kinds, machine};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -142,7 +142,10 @@ impl RotatingStore {
     {
         let used = self.backend();
         let result = request(used.clone()).await;
-        if !result.as_ref().is_err_and(ObjectError::is_refusal) {
+        // A listing has retried its pages itself, so its refusal may have become an outage.
+        let wants_credentials =
+            |error: &ObjectError| error.cause().map(Cause::outcome) == Some(Outcome::NewCredentials);
+        if !result.as_ref().is_err_and(|error| error.is_refusal() || wants_credentials(error)) {
             return result;
         }
         self.rotation.refresh().await;

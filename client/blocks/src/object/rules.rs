@@ -3,6 +3,7 @@
 //! current objects.
 
 use super::listing::ARCHIVES;
+use super::xml::{self, Element};
 use object_store::ClientOptions;
 use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
 use object_store::client::{HttpClient, HttpRequest, HttpRequestBody};
@@ -37,8 +38,8 @@ impl RulesReader {
 
     /// None: as for `lifecycle`.
     pub async fn is_versioned(&self) -> Option<bool> {
-        let xml = self.read("versioning").await?;
-        xml.contains("<VersioningConfiguration").then(|| elements(&xml, "Status").any(|status| status == "Enabled"))
+        let document = xml::parse(&self.read("versioning").await?);
+        Some(document.top.find("VersioningConfiguration")?.value("Status") == Some("Enabled"))
     }
 
     /// The body of the reply, whatever its status is.
@@ -59,39 +60,29 @@ impl RulesReader {
     }
 }
 
-/// The contents of all elements with this name. Those of S3's settings have no attributes.
-fn elements<'a>(xml: &'a str, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
-    let close = format!("</{name}>");
-    let starts: Vec<&str> = xml.split(&format!("<{name}>")).skip(1).collect();
-    starts.into_iter().filter_map(move |rest| Some(rest.split_once(&close)?.0.trim()))
-}
-
 /// None: this is no lifecycle configuration.
-fn lifecycle(xml: &str, folder: &str) -> Option<Lifecycle> {
-    if xml.contains("<Code>NoSuchLifecycleConfiguration</Code>") {
+fn lifecycle(text: &str, folder: &str) -> Option<Lifecycle> {
+    let document = xml::parse(text);
+    if document.top.value("Code") == Some("NoSuchLifecycleConfiguration") {
         return Some(Lifecycle::default());
     }
-    if !xml.contains("</LifecycleConfiguration>") {
-        return None;
-    }
+    let configuration = document.top.find("LifecycleConfiguration").filter(|_| document.is_whole)?;
     let mut found = Lifecycle::default();
-    for rule in elements(xml, "Rule").filter(|rule| applies(rule, folder)) {
-        let has_time = |action: &str| action.contains("<Days>") || action.contains("<Date>");
-        found.deletes_current |= elements(rule, "Expiration").any(has_time);
-        let mut classes = elements(rule, "Transition").flat_map(|action| elements(action, "StorageClass"));
+    for rule in configuration.children("Rule").filter(|rule| applies(rule, folder)) {
+        let has_time = |action: &Element| action.value("Days").or(action.value("Date")).is_some();
+        found.deletes_current |= rule.children("Expiration").any(has_time);
+        let mut classes = rule.children("Transition").filter_map(|action| action.value("StorageClass"));
         found.archives |= classes.any(|class| ARCHIVES.contains(&class));
-        found.deletes_noncurrent |= rule.contains("<NoncurrentVersionExpiration>");
+        found.deletes_noncurrent |= rule.find("NoncurrentVersionExpiration").is_some();
     }
     Some(found)
 }
 
 /// Whether a rule is enabled, and its filter takes some objects of the folder. Ours have no tags.
-fn applies(rule: &str, folder: &str) -> bool {
-    let escaped = elements(rule, "Prefix").next().unwrap_or_default();
-    let prefix = quick_xml::escape::unescape(escaped).unwrap_or_default();
-    let overlaps = folder.starts_with(&*prefix) || prefix.starts_with(folder);
-    let has_tag = elements(rule, "Key").any(|key| !key.is_empty());
-    overlaps && !has_tag && elements(rule, "Status").any(|status| status == "Enabled")
+fn applies(rule: &Element, folder: &str) -> bool {
+    let prefix = rule.value("Prefix").unwrap_or_default();
+    let overlaps = folder.starts_with(prefix) || prefix.starts_with(folder);
+    overlaps && rule.value("Key").is_none() && rule.value("Status") == Some("Enabled")
 }
 
 #[cfg(test)]

@@ -1,14 +1,15 @@
 //! The settings of a storage, and the parts of its URL, as every kind of store reads them.
 
+use super::cleaner::Cleaner;
+use super::endpoint::Endpoint;
 use super::habits::{BLOCKS_FOLDER, RuleFolders};
-use super::remote::{Cleaner, RemoteStore};
+use super::remote::RemoteStore;
 use super::rules::RulesReader;
 use super::wire::Connector;
 use super::witness::Witness;
 use super::{ObjectStore, spelling};
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
-use object_store::list::PaginatedListStore;
 use std::sync::Arc;
 use url::Url;
 
@@ -25,44 +26,23 @@ pub struct Settings<'a> {
 /// A bucket, before a volume's prefix.
 pub struct Opened {
     pub bucket: Arc<dyn object_store::ObjectStore>,
+    pub endpoint: Endpoint,
     /// Below the bucket, from the URL.
     pub path: String,
     /// Only for a store that lists one directory at a time: the directory that listings put before each path.
     pub listed_below: Option<String>,
-    /// The same bucket, if one request can delete many of its objects.
-    pub bulk: Option<Arc<dyn object_store::ObjectStore>>,
     /// The same bucket, if the crate lacks its conditional PUT. No put of this one replaces an object.
     pub creating: Option<Arc<dyn object_store::ObjectStore>>,
-    /// The same bucket, if it lists its objects in pages.
-    pub pages: Option<Arc<dyn PaginatedListStore>>,
+    /// False: the settings ask for one request for each deletion.
+    pub deletes_in_batches: bool,
     /// Only for S3.
     pub rules: Option<RulesReader>,
 }
 
 impl Opened {
-    pub fn new(bucket: impl object_store::ObjectStore, path: String) -> Opened {
-        Opened {
-            bucket: Arc::new(bucket),
-            path,
-            listed_below: None,
-            bulk: None,
-            creating: None,
-            pages: None,
-            rules: None,
-        }
-    }
-
-    pub fn with_pages(bucket: impl object_store::ObjectStore + PaginatedListStore, path: String) -> Opened {
+    pub fn new(bucket: impl object_store::ObjectStore, endpoint: Endpoint, path: String) -> Opened {
         let bucket = Arc::new(bucket);
-        Opened {
-            bucket: bucket.clone(),
-            path,
-            listed_below: None,
-            bulk: None,
-            creating: None,
-            pages: Some(bucket),
-            rules: None,
-        }
+        Opened { bucket, endpoint, path, listed_below: None, creating: None, deletes_in_batches: true, rules: None }
     }
 }
 
@@ -142,8 +122,8 @@ impl Settings<'_> {
             let top = spelling::key_prefix(&self.storage.url, &opened.path, "");
             self.connector.habits.read_settings_with(reader, RuleFolders { top, blocks });
         }
-        let store = RemoteStore::new(opened.bucket, prefix, self.cleaner())
-            .with_bulk(opened.bulk)
+        let store = RemoteStore::new(opened.bucket, opened.endpoint, prefix, self.cleaner())
+            .with_batches(opened.deletes_in_batches)
             .with_creating(opened.creating);
         let store = store.with_habits(self.connector.habits.clone()).with_storage_class(self.get("storage_class"));
         Arc::new(match &opened.listed_below {

@@ -36,6 +36,11 @@ pub(super) fn key_prefix(url: &str, path: &str, prefix: &str) -> Path {
     folder.parts().chain(Path::from(prefix).parts()).collect()
 }
 
+/// What the keys in a folder begin with.
+pub(super) fn with_slash(folder: &Path) -> String {
+    if folder.is_root() { String::new() } else { format!("{folder}/") }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,8 +1,10 @@
 //! The HTTP connections below crate object_store, which does three things worse:
 //! - Bodies of puts are sent in pieces, so that their progress is seen.
-//! - A page of a listing, or a part of an upload, is repeated if it fails. The crate would begin with the first one.
+//! - A part of an upload is repeated if it fails. The crate would begin with the first one.
 //! - Each failed reply is classified here, because the crate keeps only a text of it. The crate also drops headers that
 //!   we need: the checksum of what the store has received, and `habits`. `answers` tidies them.
+//!
+//! The listings and batch deletions of `endpoint` take the same connections.
 
 use super::answers::{self, Read};
 use super::attempt::Attempt;
@@ -10,13 +12,12 @@ use super::classify::{self, Intent};
 use super::habits::Habits;
 use super::pool::Pool;
 use super::progress::{self, PIECE_BYTES};
-use super::raw_page;
 use super::receipt::check_receipt;
 use super::refusals::Refusals;
-use super::reply::{self, Reply};
+use super::reply::Reply;
 use super::retry::RetryPolicy;
 use super::witness::{self, Witness};
-use super::{Cause, ObjectError, Outcome, batch, http, listing, transport, uploads};
+use super::{Cause, ObjectError, Outcome, http, listing, transport, uploads, xml};
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use futures::TryStreamExt;
@@ -29,19 +30,22 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-/// A page of a listing gets as much time as this many bytes, because the server may have to collect it.
-const PAGE_BYTES: u64 = 8 << 20;
 const REDIRECTS_MAX: usize = 5;
 /// How much of a failed reply is read.
 const FAILURE_BYTES_MAX: usize = 64 << 10;
 const COPY_HEADERS: [&str; 3] = ["x-amz-copy-source", "x-goog-copy-source", "x-ms-copy-source"];
-/// Replaces a successful reply of S3. The crate searches that for error codes, and would find them in names too.
-const ALL_DELETED: &str = "<DeleteResult><Deleted><Key>all</Key></Deleted></DeleteResult>";
 
 /// Alibaba's store has this in the place of If-None-Match, and answers 409.
 pub const FORBID_OVERWRITE: &str = "x-oss-forbid-overwrite";
 /// Headers with which a put demands that its name is free.
 const CONDITIONS: [&str; 3] = ["if-none-match", "x-goog-if-generation-match", FORBID_OVERWRITE];
+
+/// In the extensions of a request that does not come from crate object_store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OwnRequest {
+    Listing,
+    Batch,
+}
 
 #[derive(Clone, Debug, Default)]
 pub struct Connector {
@@ -95,28 +99,23 @@ impl HttpService for Wire {
             request.headers_mut().insert("if-none-match", HeaderValue::from_static("*"));
         }
         let query = request.uri().query().unwrap_or_default();
-        let answer = if is_listing(&request) {
-            self.persist("list", &request, PAGE_BYTES).await
-        } else if query.contains("partNumber=") || query.contains("blockid=") {
-            self.persist("put", &request, request.body().content_length() as u64).await
+        let answer = if query.contains("partNumber=") || query.contains("blockid=") {
+            let len = request.body().content_length() as u64;
+            self.own.policy.retry(None, "put", request.uri().path(), len, || self.once(&request)).await
         } else if uploads::is_completion(&request) {
             uploads::complete(&self.own.policy, &request, || self.once(&request)).await
         } else {
             self.once(&request).await
         };
-        let response = match answer {
+        match answer {
             // Some servers fail the condition if the collection above is missing. After a 409 the crate makes it.
             Err(error) if self.own.only_creates && error.is(Cause::Exists) && self.lacks(&request).await => {
                 let mut response = HttpResponse::new(error.to_string().into());
                 *response.status_mut() = StatusCode::CONFLICT;
-                response
+                Ok(response)
             }
-            answer => answer.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?,
-        };
-        if raw_page::is_wanted(&request) && response.status().is_success() {
-            return Err(raw_page::past_parser(response.into_body().bytes().await?));
+            answer => answer.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error)),
         }
-        if is_batch(&request) { self.read_batch(&request, response).await } else { Ok(response) }
     }
 }
 
@@ -145,10 +144,6 @@ impl Wire {
         is_decided_here && self.own.refusals.need_proof() && self.witness(request).is_some()
     }
 
-    async fn persist(&self, what: &'static str, request: &HttpRequest, len: u64) -> Result<HttpResponse, ObjectError> {
-        self.own.policy.retry(None, what, request.uri().path(), len, || self.once(request)).await
-    }
-
     async fn once(&self, request: &HttpRequest) -> Result<HttpResponse, ObjectError> {
         Box::pin(self.exchange(request)).await.map_err(|error| {
             let url = request.uri().to_string();
@@ -165,10 +160,9 @@ impl Wire {
         if cause.is_before_store() {
             return is_listing(request) || self.doubts(request);
         }
-        // The repetition of a listing would have the same signature, and WebDAV has no token to renew.
-        let is_signed_again = !is_listing(request) && !self.is_webdav();
         let is_stale = cause.outcome() == Outcome::NewCredentials || cause == Cause::ClockSkew;
-        is_stale && is_signed_again && !self.own.habits.has_blocks()
+        // WebDAV has no token to renew.
+        is_stale && !self.is_webdav() && (is_listing(request) || !self.own.habits.has_blocks())
     }
 
     fn is_webdav(&self) -> bool {
@@ -221,7 +215,7 @@ impl Wire {
 
     fn classify(&self, request: &HttpRequest, reply: &Reply) -> ObjectError {
         if let Some(region) = reply.other_region(request.headers()) {
-            self.own.habits.other_region.get_or_init(|| region.to_owned());
+            self.own.habits.other_region.get_or_init(|| region.clone());
             return ObjectError::new(
                 Cause::OtherRegion,
                 format!(
@@ -261,20 +255,6 @@ impl Wire {
             headers.entry("etag").or_insert(HeaderValue::from_static(""));
         }
         Ok(response)
-    }
-
-    /// Fails with `Undeleted` unless all objects are gone.
-    async fn read_batch(&self, request: &HttpRequest, response: HttpResponse) -> Result<HttpResponse, HttpError> {
-        let (head, body) = response.into_parts();
-        let body = body.bytes().await?;
-        self.own.habits.notice_batch(&body);
-        let is_s3 = request.uri().query() == Some("delete");
-        let read = if is_s3 { batch::of_s3 } else { batch::of_azure };
-        if let Some(undeleted) = read(&String::from_utf8_lossy(&body)) {
-            return Err(HttpError::new(HttpErrorKind::Unknown, undeleted));
-        }
-        let body = if is_s3 { Bytes::from(ALL_DELETED) } else { body };
-        Ok(HttpResponse::from_parts(head, body.into()))
     }
 
     /// `body`: that of a put.
@@ -380,7 +360,7 @@ impl Answer {
             bytes.extend_from_slice(if bytes.is_empty() { piece.trim_ascii_start() } else { &piece });
         }
         let body = String::from_utf8_lossy(&bytes).into_owned();
-        if head.status.is_success() && reply::element(&body, "Code").is_none() {
+        if head.status.is_success() && xml::parse(&body).top.value("Code").is_none() {
             return Ok(Answer::Success(HttpResponse::from_parts(head, body.into())));
         }
         let target = request.uri().to_string();
@@ -412,12 +392,11 @@ fn is_copy(request: &HttpRequest) -> bool {
 }
 
 fn is_batch(request: &HttpRequest) -> bool {
-    request.uri().query().is_some_and(|query| query == "delete" || query.contains("comp=batch"))
+    request.extensions().get() == Some(&OwnRequest::Batch)
 }
 
 fn is_listing(request: &HttpRequest) -> bool {
-    let query = request.uri().query().unwrap_or_default();
-    request.method() == "PROPFIND" || query.contains("list-type=2") || query.contains("comp=list")
+    request.extensions().get() == Some(&OwnRequest::Listing)
 }
 
 fn too_large(len: usize) -> ObjectError {

@@ -6,9 +6,10 @@ use super::{
     Buffers, Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, content_type, inspected, keys, ranges, too_long,
 };
 use crate::object::attempt::Attempt;
+use crate::object::cleaner::Cleaner;
+use crate::object::endpoint::Endpoint;
 use crate::object::permissions::Permissions;
 use crate::object::place::decoded;
-use crate::object::remote::Cleaner;
 use crate::object::retry::RetryPolicy;
 use crate::object::settings::Settings;
 use crate::object::source::Listing;
@@ -20,7 +21,7 @@ use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use holdfast_common::error::ClientError;
 use object_store::path::Path;
-use object_store::{Attribute, Attributes, GetOptions, MultipartUpload, ObjectStoreExt};
+use object_store::{Attribute, Attributes, GetOptions, MultipartUpload};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,6 +36,7 @@ const UPLOAD_ATTEMPTS: u32 = 3;
 
 pub struct Remote {
     bucket: Arc<dyn object_store::ObjectStore>,
+    endpoint: Endpoint,
     lister: Server,
     /// Empty, or ends with a slash.
     prefix: String,
@@ -80,6 +82,7 @@ impl Remote {
         let prefix = prefix.map_err(|error| ClientError::Usage(format!("the bucket URL has no prefix: {error}")))?;
         Ok(Remote {
             bucket: opened.bucket,
+            endpoint: opened.endpoint,
             lister,
             prefix: if prefix.is_root() { String::new() } else { format!("{prefix}/") },
             is_azure: settings.storage.kind == "azure",
@@ -251,8 +254,7 @@ impl Target for Remote {
 
     async fn delete(&self, key: &str) -> Result<bool, ObjectError> {
         let path = self.path(key)?;
-        let once = || async { self.unless_missing(self.bucket.delete(&path).await) };
-        self.policy.retry(None, "delete", key, 0, once).await?;
+        self.policy.retry(None, "delete", key, 0, || self.endpoint.delete(&*self.bucket, &path)).await?;
         Ok(true)
     }
 }

@@ -7,10 +7,10 @@ use super::{
 };
 use crate::object::attempt::Attempt;
 use crate::object::classify::{self, Intent};
+use crate::object::cleaner::Cleaner;
 use crate::object::permissions::Permissions;
 use crate::object::pool::Pool;
 use crate::object::refusals::Refusals;
-use crate::object::remote::Cleaner;
 use crate::object::reply::Reply;
 use crate::object::retry::RetryPolicy;
 use crate::object::settings::Settings;

@@ -1,11 +1,11 @@
 //! S3, Google, Azure or WebDAV as a source. The version of an object is its ETag. A read asks for it (If-Match), and
 //! compares the ETag of the reply too, because some servers ignore the condition, and no weak ETag meets it.
 
-use super::pages::{self, Entry, Page, bare_etag};
+use super::pages::{Entry, Page, bare_etag};
 use crate::object::answers::{self, RawHeaders};
+use crate::object::cleaner::Cleaner;
 use crate::object::kinds::percent_decoded;
-use crate::object::raw_page;
-use crate::object::remote::{Cleaner, received};
+use crate::object::remote::received;
 use crate::object::settings::Opened;
 use crate::object::{Cause, ObjectError};
 use bytes::Bytes;
@@ -13,7 +13,6 @@ use futures::future::try_join_all;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_proto::import::{check_key, split_key};
 use holdfast_proto::pb;
-use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{Error, GetOptions, GetRange, GetResult};
 use std::ops::Range;
@@ -56,14 +55,18 @@ impl Server {
 
     /// Lists a folder of a target. A directory that does not exist is empty.
     pub fn walk_whole(&self, folder: &str) -> Walk<'_> {
-        let first = if self.opened.pages.is_some() { "" } else { folder };
+        let first = if self.has_pages() { "" } else { folder };
         Walk { server: self, folder: folder.to_owned(), due: vec![first.to_owned()], unfinished: Some(Vec::new()) }
+    }
+
+    fn has_pages(&self) -> bool {
+        self.opened.endpoint.has_pages()
     }
 
     fn path(&self, key: &[u8]) -> Result<Path, ObjectError> {
         let path = str::from_utf8(key).ok().and_then(|key| Path::parse(format!("{}{key}", self.prefix)).ok());
         // An empty part brings back the slash of a folder marker.
-        let is_marker = key.ends_with(b"/") && self.opened.pages.is_some();
+        let is_marker = key.ends_with(b"/") && self.has_pages();
         path.map(|path| if is_marker { path.join("") } else { path })
             .ok_or_else(|| ObjectError::refused(format!("object {}: {UNASKABLE}", key.printable())))
     }
@@ -112,41 +115,21 @@ impl Server {
         }
     }
 
-    fn parsed(&self, key: &str, page: object_store::Result<Option<Bytes>>) -> Result<Page, ObjectError> {
-        let page = page.map_err(|error| self.error(key.as_bytes(), &error))?;
-        let page = page.ok_or_else(|| ObjectError::new(Cause::Missing, key.printable().to_string()))?;
-        pages::parse(&page).map_err(|why| ObjectError::refused(format!("the store's listing cannot be read: {why}")))
-    }
-
     /// A page of a bucket, and the token of the next one.
-    async fn page(
-        &self,
-        pages: &dyn PaginatedListStore,
-        folder: &str,
-        token: &str,
-    ) -> Result<(Vec<Entry>, Vec<String>), ObjectError> {
-        let page_token = (!token.is_empty()).then(|| token.to_owned());
-        let prefix = format!("{}{folder}", self.prefix);
-        let prefix = Some(&*prefix).filter(|prefix| !prefix.is_empty());
-        let list = pages.list_paginated(
-            prefix,
-            PaginatedListOptions { page_token, extensions: raw_page::extensions(), ..Default::default() },
-        );
-        let Page { entries, next } = self.parsed("", raw_page::take(list.await))?;
-        if next.as_deref() == Some(token) {
-            return Err(ObjectError::refused("the store lists the same page again and again"));
-        }
+    async fn page(&self, folder: &str, token: &str) -> Result<(Vec<Entry>, Vec<String>), ObjectError> {
+        let token = Some(token).filter(|token| !token.is_empty());
+        let Page { entries, next } = self.opened.endpoint.list_page(&format!("{}{folder}", self.prefix), token).await?;
         Ok((self.below(&self.prefix, entries)?, next.into_iter().collect()))
     }
 
     /// A directory of WebDAV, and the directories in it.
     async fn collection(&self, dir: &str) -> Result<(Vec<Entry>, Vec<String>), ObjectError> {
         let path = self.path(dir.as_bytes())?;
-        let list = self.opened.bucket.list_with_delimiter((!dir.is_empty()).then_some(&path));
-        let entries = match self.parsed(dir, raw_page::take(list.await)) {
+        let entries = match self.opened.endpoint.list_collection(&path).await? {
+            Some(page) => page.entries,
+            None if dir.is_empty() => return Err(ObjectError::new(Cause::Missing, dir)),
             // Somebody has just removed it.
-            Err(failure) if failure.is(Cause::Missing) && !dir.is_empty() => Vec::new(),
-            page => page?.entries,
+            None => Vec::new(),
         };
         let top = format!("/{}", with_slash(self.opened.listed_below.as_deref().unwrap_or_default()));
         let mut entries = self.below(&top, entries)?;
@@ -195,24 +178,24 @@ impl Server {
 
 impl Walk<'_> {
     pub fn prune(&mut self, is_wanted: impl Fn(&[u8]) -> bool) {
-        if self.server.opened.pages.is_none() {
+        if !self.server.has_pages() {
             self.due.retain(|dir| dir.is_empty() || is_wanted(dir.as_bytes()));
         }
     }
 
     pub async fn page(&mut self) -> Result<Option<Vec<Entry>>, ObjectError> {
         let (server, now) = (self.server, self.due.split_off(self.due.len().saturating_sub(COLLECTIONS_MAX)));
-        let list = async |due: &str| match &server.opened.pages {
-            Some(pages) => server.page(&**pages, &self.folder, due).await,
-            None if self.unfinished.is_none() => server.collection_unless_closed(due).await,
-            None => server.collection_of_target(due).await,
+        let list = async |due: &str| match self.unfinished {
+            _ if server.has_pages() => server.page(&self.folder, due).await,
+            None => server.collection_unless_closed(due).await,
+            Some(_) => server.collection_of_target(due).await,
         };
         let (mut page, listed) = (Vec::new(), try_join_all(now.iter().map(|due| list(due))).await?);
         for (entries, due) in listed {
             page.extend(entries);
             self.due.extend(due);
         }
-        if let Some(unfinished) = self.unfinished.as_mut().filter(|_| server.opened.pages.is_none()) {
+        if let Some(unfinished) = self.unfinished.as_mut().filter(|_| !server.has_pages()) {
             unfinished.extend(page.extract_if(.., |entry| is_dir(entry)));
             // Both are stacks of the same order, so a directory above the next due one has no contents left.
             let is_due = |dir: &Entry| self.due.last().is_some_and(|due| dir.key == due.as_bytes());
@@ -240,5 +223,48 @@ fn with_slash(path: &str) -> String {
     match path.trim_matches('/') {
         "" => String::new(),
         path => format!("{path}/"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::object::source::Source;
+    use holdfast_proto::pb;
+    use std::io::{BufRead, BufReader, Write};
+    use std::net::TcpListener;
+    use std::sync::Arc;
+
+    const OF_S3: &str = "<ListBucketResult><Contents><Key>a//b</Key><Size>3</Size></Contents></ListBucketResult>";
+    const OF_AZURE: &str = "<EnumerationResults><Blobs><Blob><Name>a//b</Name><Properties>\
+        <Content-Length>3</Content-Length></Properties></Blob></Blobs></EnumerationResults>";
+    const OF_WEBDAV: &str = "<multistatus xmlns='DAV:'><response><href>/bucket/a</href><propstat><prop>\
+        <getcontentlength>3</getcontentlength></prop><status>HTTP/1.1 200 OK</status></propstat></response>\
+        </multistatus>";
+
+    /// Answers one request with this page. Returns the URL of the bucket.
+    fn serve(page: &'static str) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let url = format!("http://{}/bucket", listener.local_addr().expect("an address"));
+        std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().expect("a connection");
+            BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+            write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{page}", page.len()).expect("answers");
+        });
+        url
+    }
+
+    #[tokio::test]
+    async fn a_page_that_the_crate_cannot_parse_arrives_from_each_kind_of_store() {
+        let kinds =
+            [("s3", OF_S3, "a//b"), ("gs", OF_S3, "a//b"), ("azure", OF_AZURE, "a//b"), ("webdav", OF_WEBDAV, "a")];
+        for (kind, page, key) in kinds {
+            let options = [("skip_signature", "true"), ("account", "account")];
+            let options = options.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+            let storage = pb::Storage { kind: kind.into(), url: serve(page), options, ..Default::default() };
+            let source = Source::open(&storage, Arc::default()).expect(kind);
+            let entries = source.list().page().await.expect(kind).expect(kind);
+            let found: Vec<_> = entries.iter().map(|entry| (&entry.key[..], entry.size)).collect();
+            assert_eq!(found, [(key.as_bytes(), 3)], "{kind}");
+        }
     }
 }

@@ -4,13 +4,13 @@
 mod checks;
 mod speed;
 
+use super::cleaner::Cleaner;
 use super::export::{self, Buffers, PART_BYTES, Seal, Target};
 use super::folders::Folders;
 use super::habits::Habits;
 use super::open::{self, open_watched, settings_of};
 use super::pending::delete_each;
 use super::refusals::Refusals;
-use super::remote::Cleaner;
 use super::source::Source;
 use super::{DELETE_ALL_MAX, ObjectError, ObjectStore, aside, tuning};
 use bytes::Bytes;
