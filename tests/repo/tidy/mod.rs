@@ -337,8 +337,11 @@ fn commands_and_mounts_print_paths_through_printable() {
 /// A fork copies a generator in the process. Only pauses may come from one.
 #[test]
 fn identities_salts_and_keys_come_from_the_kernel() {
-    const PAUSES: [&str; 3] =
-        ["client/blocks/src/object/retry.rs", "client/meta/src/connection/", "metad/src/raft/node/election.rs"];
+    const PAUSES: [&str; 3] = [
+        "client/blocks/src/object/policy/backoff.rs",
+        "client/meta/src/connection/",
+        "metad/src/raft/node/election.rs",
+    ];
     let mut complaints = Vec::new();
     for source in sources().iter().filter(|source| !source.is_test()) {
         if PAUSES.iter().chain(&["tests/", "jepsen/"]).any(|place| source.path.starts_with(place)) {

@@ -1,10 +1,11 @@
 //! The two folders that a typed bucket URL can mean (spelling.rs), and which of them has a volume's objects.
 
-use super::endpoint::Endpoint;
+use super::ObjectError;
+use super::backend::kinds;
+use super::http::endpoint::Endpoint;
 use super::open::settings_of;
 use super::settings::bucket_url;
 use super::spelling::{self, MARK};
-use super::{ObjectError, kinds};
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use object_store::path::Path;
@@ -83,7 +84,7 @@ async fn has_objects(storage: &pb::Storage, prefix: &str) -> Result<bool, Client
     let has_some = if opened.endpoint.has_pages() {
         has_keys(&opened.endpoint, &below).await
     } else {
-        settings.remote(prefix, opened).list("").await.map(|objects| !objects.is_empty())
+        opened.into_store(&settings, prefix).list("").await.map(|objects| !objects.is_empty())
     };
     match has_some {
         // A policy may allow only one of the folders. Wrong credentials fail the command's next request.

@@ -1,89 +1,63 @@
 //! Immutable objects in any object store. Nothing here knows of blocks.
 //! `open` builds the stack retry(verify(rotation(backend))), one wrapper for each concern. All are an `ObjectStore`.
 //! Those below `RetryStore` make one attempt for each call.
+//!
+//! The folders build on each other in this order: `policy`, `http`, `credentials`, `backend`, and then `source`,
+//! `export` and `checks`. `http/classify.rs` says what each answer of a store means.
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use holdfast_common::wait::Wait;
 use holdfast_daemon::task;
-use rates::Flow;
+use policy::rates::Flow;
 use std::fmt::Debug;
 use std::ops::Range;
 use std::time::Duration;
 
-mod addresses;
-mod answers;
-mod attempt;
-pub mod batch;
-mod classify;
-mod cleaner;
-mod conditions;
-mod endpoint;
+mod backend;
+mod checks;
+mod credentials;
 pub mod export;
-#[cfg(any(test, feature = "testing"))]
-pub mod fault;
 pub mod folders;
-mod habits;
 mod http;
-mod kinds;
-mod listing;
-mod local;
-mod machine;
 mod open;
 pub mod options;
-mod pace;
-mod pending;
 pub mod permissions;
 pub mod place;
-mod pool;
+mod policy;
 pub mod privacy;
-mod progress;
-mod prove;
-pub mod rates;
-mod receipt;
-mod refusals;
-mod refusing;
-mod remote;
-mod renewal;
-mod reply;
 pub mod retry;
 pub mod rotation;
-mod rules;
-mod scheduler;
 mod settings;
-mod signer;
 mod sizes;
 #[cfg(test)]
 mod slow_deletes_test;
 pub mod source;
 pub mod spelling;
-mod tls;
-mod transfers;
-mod transport;
-pub mod trial;
-pub mod tuning;
-mod uploads;
-mod verify;
-mod wire;
-mod witness;
-mod xml;
 
 pub use crate::body::Body;
-pub use attempt::Attempt;
-pub use habits::{DELETES_BY_AGE, HARMFUL_RULES, KEEPS_VERSIONS};
+#[cfg(any(test, feature = "testing"))]
+pub use backend::fault;
+pub use backend::local::LocalStore;
+pub use backend::refusing::refusing;
+pub use checks::prove::prove;
+pub use checks::{trial, tuning};
+pub use credentials::machine::{ENDPOINT, record_endpoint};
 pub use holdfast_common::object_error::{Cause, ObjectError, Outcome};
-pub use local::LocalStore;
-pub use machine::{ENDPOINT, record_endpoint};
+pub use http::batch;
+pub use http::habits::{DELETES_BY_AGE, HARMFUL_RULES, KEEPS_VERSIONS};
 pub use open::open_rotating;
 pub use open::{open, with_bucket_in_host};
-pub use pending::PendingDeletes;
-pub use progress::{moves, pieces};
-pub use prove::prove;
-pub use refusing::refusing;
-pub use scheduler::Priority;
+pub use policy::attempt::Attempt;
+pub use policy::pending::PendingDeletes;
+pub use policy::progress::{moves, pieces};
+pub use policy::rates;
+pub use policy::scheduler::Priority;
 pub use settings::MACHINE;
 
+/// The folder of a volume that has its blocks.
+const BLOCKS_FOLDER: &str = "chunks";
 /// Objects that `delete_all` should get at once.
 pub const DELETE_ALL_MAX: usize = 256;
 /// Parallel deletions of a store that deletes one object at a time. Few, because this is a background job.

@@ -22,15 +22,16 @@
 //! `storage_class` (not for webdav and file) and `machine_credentials`; those of formats.rs. With an `http://` URL,
 //! nothing is encrypted on its way. A new option gets a row in options.rs, or users are told that it has no effect.
 
-use super::habits::Habits;
-use super::rates::Rates;
-use super::refusals::Refusals;
+use super::backend::kinds;
+use super::http::habits::Habits;
+use super::http::wire::Connector;
+use super::policy::rates::Rates;
+use super::policy::refusals::Refusals;
+use super::policy::verify::VerifyStore;
 use super::retry::{RetryPolicy, RetryStore};
 use super::rotation::Rotation;
 use super::settings::{ATOMIC_PUTS, BucketUrl, Settings, bucket_url};
-use super::verify::VerifyStore;
-use super::wire::Connector;
-use super::{LocalStore, ObjectStore, kinds};
+use super::{LocalStore, ObjectStore};
 use crate::codec::formats;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
@@ -75,7 +76,7 @@ pub(super) fn open_watched(
     settings.connector.refusals = Arc::new(refusals);
     let backend: Arc<dyn ObjectStore> = match storage.kind.as_str() {
         "file" => Arc::new(LocalStore::new(directory(&storage.url)?.join(prefix), !settings.flag("no_sync")?)),
-        _ => settings.remote(prefix, kinds::open(&settings)?),
+        _ => kinds::open(&settings)?.into_store(&settings, prefix),
     };
     let backend = match rotation.filter(|_| storage.kind != "file") {
         Some(rotation) => rotation.wrap(backend, &settings, prefix),

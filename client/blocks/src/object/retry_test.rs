@@ -1,8 +1,9 @@
 //! Tests of the retries.
 
-use super::super::LocalStore;
-use super::super::fault::FaultStore;
 use super::*;
+use crate::object::LocalStore;
+use crate::object::backend::fault::FaultStore;
+use tokio::time::Instant;
 
 fn policy(deadline_ms: u64) -> RetryPolicy {
     RetryPolicy {

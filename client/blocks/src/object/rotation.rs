@@ -1,10 +1,12 @@
 //! A store that takes new credentials while it is in use. It is told of them, and asks for them when a request is
 //! refused. Invariant: it never moves to another bucket.
 
-use super::rates::Flow;
+use super::backend::kinds;
+use super::credentials::machine;
+use super::http::wire::Connector;
+use super::policy::rates::Flow;
 use super::settings::Settings;
-use super::wire::Connector;
-use super::{Body, Cause, ObjectError, ObjectStore, Outcome, PendingDeletes, kinds, machine};
+use super::{Body, Cause, ObjectError, ObjectStore, Outcome, PendingDeletes};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -83,7 +85,7 @@ impl Rotation {
         match kinds::open(&settings) {
             Ok(opened) => {
                 let mut current = current.write();
-                (current.backend, current.storage) = (settings.remote(&current.prefix, opened), new.clone());
+                (current.backend, current.storage) = (opened.into_store(&settings, &current.prefix), new.clone());
                 current.key_file = key_file;
                 tracing::info!("using the new credentials of the store");
             }

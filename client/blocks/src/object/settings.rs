@@ -1,16 +1,11 @@
 //! The settings of a storage, and the parts of its URL, as every kind of store reads them.
 
-use super::cleaner::Cleaner;
-use super::endpoint::Endpoint;
-use super::habits::{BLOCKS_FOLDER, RuleFolders};
-use super::remote::RemoteStore;
-use super::rules::RulesReader;
-use super::wire::Connector;
-use super::witness::Witness;
-use super::{ObjectStore, spelling};
+use super::http::cleaner::Cleaner;
+use super::http::wire::Connector;
+use super::http::witness::Witness;
+use super::spelling;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
-use std::sync::Arc;
 use url::Url;
 
 /// Option: each machine has its own credentials, and the cluster keeps none.
@@ -21,29 +16,6 @@ pub const ATOMIC_PUTS: &str = "atomic_puts";
 pub struct Settings<'a> {
     pub storage: &'a pb::Storage,
     pub connector: Connector,
-}
-
-/// A bucket, before a volume's prefix.
-pub struct Opened {
-    pub bucket: Arc<dyn object_store::ObjectStore>,
-    pub endpoint: Endpoint,
-    /// Below the bucket, from the URL.
-    pub path: String,
-    /// Only for a store that lists one directory at a time: the directory that listings put before each path.
-    pub listed_below: Option<String>,
-    /// The same bucket, if the crate lacks its conditional PUT. No put of this one replaces an object.
-    pub creating: Option<Arc<dyn object_store::ObjectStore>>,
-    /// False: the settings ask for one request for each deletion.
-    pub deletes_in_batches: bool,
-    /// Only for S3.
-    pub rules: Option<RulesReader>,
-}
-
-impl Opened {
-    pub fn new(bucket: impl object_store::ObjectStore, endpoint: Endpoint, path: String) -> Opened {
-        let bucket = Arc::new(bucket);
-        Opened { bucket, endpoint, path, listed_below: None, creating: None, deletes_in_batches: true, rules: None }
-    }
 }
 
 /// The parts of a bucket's URL.
@@ -112,24 +84,6 @@ impl Settings<'_> {
 
     pub fn cleaner(&self) -> Cleaner {
         Cleaner::new(self.storage.secrets.values().cloned())
-    }
-
-    pub fn remote(&self, prefix: &str, opened: Opened) -> Arc<dyn ObjectStore> {
-        let prefix = spelling::key_prefix(&self.storage.url, &opened.path, prefix);
-        let blocks = prefix.clone().join(BLOCKS_FOLDER);
-        self.connector.habits.expect_blocks(&blocks);
-        if let Some(reader) = opened.rules {
-            let top = spelling::key_prefix(&self.storage.url, &opened.path, "");
-            self.connector.habits.read_settings_with(reader, RuleFolders { top, blocks });
-        }
-        let store = RemoteStore::new(opened.bucket, opened.endpoint, prefix, self.cleaner())
-            .with_batches(opened.deletes_in_batches)
-            .with_creating(opened.creating);
-        let store = store.with_habits(self.connector.habits.clone()).with_storage_class(self.get("storage_class"));
-        Arc::new(match &opened.listed_below {
-            Some(directory) => store.listed_by_level(directory),
-            None => store,
-        })
     }
 
     pub fn unusable(&self, error: &object_store::Error) -> ClientError {

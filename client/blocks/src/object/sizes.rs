@@ -1,6 +1,6 @@
 //! Pure: the largest object that is read into memory, from any kind of store.
 
-use super::habits::BLOCKS_FOLDER;
+use super::BLOCKS_FOLDER;
 
 /// No encoding doubles a block. A larger object is damaged, and must not fill the memory of its reader.
 pub const BLOCK_OBJECT_BYTES_MAX: u64 = 2 * holdfast_proto::limits::BLOCK_BYTES_MAX as u64;

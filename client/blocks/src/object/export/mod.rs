@@ -11,12 +11,13 @@ mod webdav;
 
 pub use mark::{Fingerprint, Fingerprinter, Mark, Seal};
 
+use super::backend::kinds;
 use super::open::settings_of;
 use super::permissions::Permissions;
 use super::source::server::Server;
 use super::source::{Entry, Listing};
-use super::{ObjectError, kinds, place};
-use crate::object::refusals::Refusals;
+use super::{ObjectError, place};
+use crate::object::policy::refusals::Refusals;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;

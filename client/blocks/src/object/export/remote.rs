@@ -5,17 +5,18 @@ use super::mark::Seal;
 use super::{
     Buffers, Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, content_type, inspected, keys, ranges, too_long,
 };
-use crate::object::attempt::Attempt;
-use crate::object::cleaner::Cleaner;
-use crate::object::endpoint::Endpoint;
+use crate::object::backend::kinds;
+use crate::object::http::cleaner::Cleaner;
+use crate::object::http::endpoint::Endpoint;
+use crate::object::http::uploads::JOINING_MAX;
 use crate::object::permissions::Permissions;
 use crate::object::place::decoded;
-use crate::object::retry::RetryPolicy;
+use crate::object::policy::attempt::Attempt;
+use crate::object::policy::backoff::RetryPolicy;
 use crate::object::settings::Settings;
 use crate::object::source::Listing;
 use crate::object::source::server::Server;
-use crate::object::uploads::JOINING_MAX;
-use crate::object::{Cause, ObjectError, kinds};
+use crate::object::{Cause, ObjectError};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};

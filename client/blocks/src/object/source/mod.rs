@@ -5,13 +5,14 @@ mod directory;
 mod headers;
 pub(super) mod server;
 
-use super::answers::RawHeaders;
+use super::backend::kinds;
+use super::http::answers::RawHeaders;
 use super::open::{self, settings_of};
 use super::permissions::Permissions;
-use super::rates::Rates;
-use super::refusals::Refusals;
+use super::policy::rates::Rates;
+use super::policy::refusals::Refusals;
 use super::retry::Requests;
-use super::{ObjectError, Priority, aside, kinds};
+use super::{ObjectError, Priority, aside};
 use bytes::Bytes;
 use futures::FutureExt;
 use holdfast_common::error::ClientError;
@@ -29,7 +30,7 @@ pub use pages::Entry;
 
 /// Reads a page of a listing of S3, Google, Azure or WebDAV.
 pub mod pages {
-    pub use crate::object::listing::*;
+    pub use crate::object::http::listing::*;
 }
 
 const MARKER_TIMEOUT: Duration = Duration::from_secs(10);

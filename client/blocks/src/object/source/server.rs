@@ -2,11 +2,11 @@
 //! compares the ETag of the reply too, because some servers ignore the condition, and no weak ETag meets it.
 
 use super::pages::{Entry, Page, bare_etag};
-use crate::object::answers::{self, RawHeaders};
-use crate::object::cleaner::Cleaner;
-use crate::object::kinds::percent_decoded;
-use crate::object::remote::received;
-use crate::object::settings::Opened;
+use crate::object::backend::kinds::percent_decoded;
+use crate::object::backend::opened::Opened;
+use crate::object::backend::remote::received;
+use crate::object::http::answers::{self, RawHeaders};
+use crate::object::http::cleaner::Cleaner;
 use crate::object::{Cause, ObjectError};
 use bytes::Bytes;
 use futures::future::try_join_all;

@@ -1,0 +1,52 @@
+//! Opened: the clients of one bucket on a server, from which a volume's store, a source or a target is made.
+
+use super::remote::RemoteStore;
+use crate::object::http::endpoint::Endpoint;
+use crate::object::http::habits::RuleFolders;
+use crate::object::http::rules::RulesReader;
+use crate::object::settings::Settings;
+use crate::object::{BLOCKS_FOLDER, ObjectStore, spelling};
+use std::sync::Arc;
+
+/// A bucket, before a volume's prefix.
+pub struct Opened {
+    pub bucket: Arc<dyn object_store::ObjectStore>,
+    pub endpoint: Endpoint,
+    /// Below the bucket, from the URL.
+    pub path: String,
+    /// Only for a store that lists one directory at a time: the directory that listings put before each path.
+    pub listed_below: Option<String>,
+    /// The same bucket, if the crate lacks its conditional PUT. No put of this one replaces an object.
+    pub creating: Option<Arc<dyn object_store::ObjectStore>>,
+    /// False: the settings ask for one request for each deletion.
+    pub deletes_in_batches: bool,
+    /// Only for S3.
+    pub rules: Option<RulesReader>,
+}
+
+impl Opened {
+    pub fn new(bucket: impl object_store::ObjectStore, endpoint: Endpoint, path: String) -> Opened {
+        let bucket = Arc::new(bucket);
+        Opened { bucket, endpoint, path, listed_below: None, creating: None, deletes_in_batches: true, rules: None }
+    }
+
+    /// The objects below `prefix`.
+    pub fn into_store(self, settings: &Settings<'_>, prefix: &str) -> Arc<dyn ObjectStore> {
+        let prefix = spelling::key_prefix(&settings.storage.url, &self.path, prefix);
+        let blocks = prefix.clone().join(BLOCKS_FOLDER);
+        settings.connector.habits.expect_blocks(&blocks);
+        if let Some(reader) = self.rules {
+            let top = spelling::key_prefix(&settings.storage.url, &self.path, "");
+            settings.connector.habits.read_settings_with(reader, RuleFolders { top, blocks });
+        }
+        let store = RemoteStore::new(self.bucket, self.endpoint, prefix, settings.cleaner())
+            .with_batches(self.deletes_in_batches)
+            .with_creating(self.creating);
+        let store =
+            store.with_habits(settings.connector.habits.clone()).with_storage_class(settings.get("storage_class"));
+        Arc::new(match &self.listed_below {
+            Some(directory) => store.listed_by_level(directory),
+            None => store,
+        })
+    }
+}

@@ -1,0 +1,5 @@
+//! Tests that commands run against a store: whether it works, and which options it needs.
+
+pub mod prove;
+pub mod trial;
+pub mod tuning;
