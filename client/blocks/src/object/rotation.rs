@@ -1,15 +1,17 @@
 //! A store that takes new credentials while it is in use. It is told of them, and asks for them when a request is
 //! refused. Invariant: it never moves to another bucket.
 
-use super::rates::Flow;
+use super::backend::kinds;
+use super::credentials::machine;
+use super::http::wire::Connector;
+use super::policy::rates::Flow;
 use super::settings::Settings;
-use super::wire::Connector;
-use super::{Body, Cause, ObjectError, ObjectStore, PendingDeletes, kinds, machine};
+use super::{Body, Cause, ObjectError, ObjectStore, Outcome, PendingDeletes};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_proto::pb;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use std::fmt;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -19,6 +21,8 @@ use tokio::time::{Instant, timeout};
 /// A store that refuses everything costs the cluster one query in this time.
 const ASK_PAUSE: Duration = Duration::from_secs(1);
 const ASK_DEADLINE: Duration = Duration::from_secs(3);
+/// For this long after a denial, an object that is reported missing may be one that was denied.
+const DENIAL_LASTS: Duration = Duration::from_secs(5);
 
 type Ask = Box<dyn Fn() -> BoxFuture<'static, Option<pb::Storage>> + Send + Sync>;
 
@@ -27,6 +31,8 @@ pub struct Rotation {
     ask: Ask,
     /// When the last query has ended. Locked during a query.
     asked: tokio::sync::Mutex<Option<Instant>>,
+    /// When a denied read was last taken for a missing object.
+    denied: Mutex<Option<Instant>>,
     /// Empty for a store without credentials.
     current: OnceLock<Arc<RwLock<Current>>>,
 }
@@ -48,7 +54,8 @@ struct Current {
 impl Rotation {
     /// `ask` returns the storage settings that the cluster has now.
     pub fn new(ask: Ask) -> Arc<Rotation> {
-        Arc::new(Rotation { ask, asked: tokio::sync::Mutex::default(), current: OnceLock::new() })
+        let asked = tokio::sync::Mutex::default();
+        Arc::new(Rotation { ask, asked, denied: Mutex::default(), current: OnceLock::new() })
     }
 
     pub(super) fn wrap(
@@ -78,7 +85,7 @@ impl Rotation {
         match kinds::open(&settings) {
             Ok(opened) => {
                 let mut current = current.write();
-                (current.backend, current.storage) = (settings.remote(&current.prefix, opened), new.clone());
+                (current.backend, current.storage) = (opened.into_store(&settings, &current.prefix), new.clone());
                 current.key_file = key_file;
                 tracing::info!("using the new credentials of the store");
             }
@@ -89,6 +96,13 @@ impl Rotation {
     /// Whether the credentials in use are those of a reader or writer, which neither list nor delete.
     pub(crate) fn is_limited(&self) -> bool {
         self.current.get().is_some_and(|current| current.read().storage.role() != pb::KeyRole::Full)
+    }
+
+    /// The length of a round of retries, if a denial was just taken for a missing object. Otherwise zero.
+    pub(crate) fn denial_wait(&self) -> Duration {
+        let is_recent = self.denied.lock().is_some_and(|denied| denied.elapsed() < DENIAL_LASTS);
+        let current = self.current.get().filter(|_| is_recent);
+        current.map_or(Duration::ZERO, |current| current.read().connector.policy.deadline)
     }
 
     async fn refresh(&self) {
@@ -130,7 +144,10 @@ impl RotatingStore {
     {
         let used = self.backend();
         let result = request(used.clone()).await;
-        if !result.as_ref().is_err_and(ObjectError::is_refusal) {
+        // A listing has retried its pages itself, so its refusal may have become an outage.
+        let wants_credentials =
+            |error: &ObjectError| error.cause().map(Cause::outcome) == Some(Outcome::NewCredentials);
+        if !result.as_ref().is_err_and(|error| error.is_refusal() || wants_credentials(error)) {
             return result;
         }
         self.rotation.refresh().await;
@@ -145,6 +162,7 @@ impl RotatingStore {
             return error;
         }
         tracing::debug!(key, %error, "keys that may not list cannot tell a denied object from a missing one");
+        *self.rotation.denied.lock() = Some(Instant::now());
         ObjectError::new(Cause::Missing, key)
     }
 }

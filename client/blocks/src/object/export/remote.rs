@@ -5,22 +5,24 @@ use super::mark::Seal;
 use super::{
     Buffers, Content, Found, Inspected, Keys, Mark, PART_BYTES, Target, content_type, inspected, keys, ranges, too_long,
 };
-use crate::object::attempt::Attempt;
+use crate::object::backend::kinds;
+use crate::object::http::cleaner::Cleaner;
+use crate::object::http::endpoint::Endpoint;
+use crate::object::http::uploads::JOINING_MAX;
 use crate::object::permissions::Permissions;
 use crate::object::place::decoded;
-use crate::object::remote::Cleaner;
-use crate::object::retry::RetryPolicy;
+use crate::object::policy::attempt::Attempt;
+use crate::object::policy::backoff::RetryPolicy;
 use crate::object::settings::Settings;
 use crate::object::source::Listing;
 use crate::object::source::server::Server;
-use crate::object::uploads::JOINING_MAX;
-use crate::object::{Cause, ObjectError, kinds};
+use crate::object::{Cause, ObjectError};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use holdfast_common::error::ClientError;
 use object_store::path::Path;
-use object_store::{Attribute, Attributes, GetOptions, MultipartUpload, ObjectStoreExt};
+use object_store::{Attribute, Attributes, GetOptions, MultipartUpload};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,6 +37,7 @@ const UPLOAD_ATTEMPTS: u32 = 3;
 
 pub struct Remote {
     bucket: Arc<dyn object_store::ObjectStore>,
+    endpoint: Endpoint,
     lister: Server,
     /// Empty, or ends with a slash.
     prefix: String,
@@ -80,6 +83,7 @@ impl Remote {
         let prefix = prefix.map_err(|error| ClientError::Usage(format!("the bucket URL has no prefix: {error}")))?;
         Ok(Remote {
             bucket: opened.bucket,
+            endpoint: opened.endpoint,
             lister,
             prefix: if prefix.is_root() { String::new() } else { format!("{prefix}/") },
             is_azure: settings.storage.kind == "azure",
@@ -251,8 +255,7 @@ impl Target for Remote {
 
     async fn delete(&self, key: &str) -> Result<bool, ObjectError> {
         let path = self.path(key)?;
-        let once = || async { self.unless_missing(self.bucket.delete(&path).await) };
-        self.policy.retry(None, "delete", key, 0, once).await?;
+        self.policy.retry(None, "delete", key, 0, || self.endpoint.delete(&*self.bucket, &path)).await?;
         Ok(true)
     }
 }
