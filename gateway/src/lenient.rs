@@ -3,6 +3,7 @@
 use crate::asked::Asked;
 use jiff::civil::DateTime;
 use jiff::fmt::rfc2822;
+use jiff::fmt::temporal::Pieces;
 use jiff::tz::Offset;
 use s3s::dto::{Range, Timestamp, TimestampFormat};
 
@@ -11,19 +12,25 @@ pub type Correction = (&'static str, Option<String>);
 
 /// RFC 9111, 5.3: an invalid `Expires`, such as 0, means a time in the past.
 const EXPIRED: &str = "Thu, 01 Jan 1970 00:00:00 GMT";
-/// RFC 9110, 5.6.7.
-const OBSOLETE_DATES: [&str; 2] = ["%A, %d-%b-%y %T GMT", "%a %b %e %T %Y"];
+/// RFC 9110, 5.6.7: the usual format, and two obsolete ones.
+const HTTP_DATES: [&str; 3] = ["%a, %d %b %Y %T GMT", "%A, %d-%b-%y %T GMT", "%a %b %e %T %Y"];
 
 fn is_http_date(text: &str) -> bool {
     Timestamp::parse(TimestampFormat::HttpDate, text).is_ok()
 }
 
+/// Works with dates, because jiff's timestamps end before the last day of 9999, which clients write for "never".
 fn as_http_date(text: &str) -> Option<String> {
-    let time = match rfc2822::parse(text).map(|time| time.timestamp()).or_else(|_| text.parse()) {
-        Ok(time) => Offset::UTC.to_datetime(time),
-        Err(_) => OBSOLETE_DATES.iter().find_map(|format| DateTime::strptime(format, text).ok())?,
-    };
-    Some(time.strftime("%a, %d %b %Y %T GMT").to_string()).filter(|date| is_http_date(date))
+    let of_http = HTTP_DATES.iter().find_map(|format| DateTime::strptime(format, text).ok());
+    let of_mail = || Some(Offset::UTC.to_datetime(rfc2822::parse(text).ok()?.timestamp()));
+    let in_utc = of_http.or_else(of_mail).or_else(|| of_rfc3339(text))?;
+    Some(in_utc.strftime(HTTP_DATES[0]).to_string()).filter(|date| is_http_date(date))
+}
+
+fn of_rfc3339(text: &str) -> Option<DateTime> {
+    let pieces = Pieces::parse(text).ok()?;
+    let local = pieces.date().to_datetime(pieces.time()?);
+    local.checked_sub(pieces.to_numeric_offset()?.duration_since(Offset::UTC)).ok()
 }
 
 /// The time in a header `Expires`.
@@ -46,4 +53,17 @@ pub fn corrections(asked: &Asked) -> Vec<Correction> {
         }
     }
     corrections
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_expiry_on_the_last_day_of_the_calendar_is_not_in_the_past() {
+        const NEVER: &str = "Fri, 31 Dec 9999 23:59:59 GMT";
+        for text in [NEVER, "9999-12-31T23:59:59Z", "9999-12-31T22:59:59-01:00"] {
+            assert_eq!(as_http_date(text).as_deref(), Some(NEVER), "{text}");
+        }
+    }
 }

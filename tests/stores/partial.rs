@@ -196,3 +196,19 @@ fn a_waiting_mount_accepts_the_new_certificate_of_its_store_once_it_is_installed
     process::wait_for("the program to continue", || writer.is_finished().then_some(()));
     writer.join().expect("no panic").expect("saves");
 }
+
+/// It takes the minute for which such a mount waits.
+#[test]
+fn with_soft_a_read_of_a_failing_block_ends_although_other_blocks_move() {
+    let server = S3Server::start();
+    let (mut scene, proxy) = scene_behind_a_proxy(&server);
+    scene.sh("holdfast format $FROM --option retry_deadline_ms=500");
+    scene.mount("");
+    scene.mount("-o soft");
+    scene.sh("head -c 300000 /dev/urandom >$A/file; head -c 100000 /dev/urandom >other");
+    proxy.inject("GET", BLOCK, Fault::Says(503, "<Error><Code>SlowDown</Code></Error>"), u32::MAX);
+    scene.sh("until [ -e ended ]; do cp other $B/other; sleep 0.5; done &
+        unreadable $B/file; touch ended; wait $!");
+    proxy.heal();
+    scene.sh("cmp $A/file $B/file");
+}

@@ -134,7 +134,7 @@ fn answer(head: &str, body: &str, number: usize) -> (u16, String) {
             format!("<Response><{result}><Credentials>{keys}</Credentials></{result}></Response>")
         }
         () if has("metadata-flavor: Google") || has("metadata: true") || (has("/tenant/oauth2/") && has(IDENTITY)) => {
-            json!({"access_token": token, "expires_in": LIFE_S, "expires_on": end.timestamp().to_string()}).to_string()
+            json!({"access_token": token, "expires_in": LIFE_S, "expires_on": end.as_second().to_string()}).to_string()
         }
         () => return (403, String::new()),
     };

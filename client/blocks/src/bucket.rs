@@ -51,6 +51,8 @@ pub struct Bucket {
     /// Knows the role of the credentials. None: they never change.
     rotation: Option<Arc<Rotation>>,
     pub(crate) outlasts_outages: bool,
+    /// When each transfer began that waits for the store.
+    pub(crate) block_waits: Arc<Mutex<std::collections::BTreeSet<std::time::Instant>>>,
 }
 
 /// An object of a listing.
@@ -85,6 +87,7 @@ impl From<Arc<dyn ObjectStore>> for Bucket {
             replica: None,
             rotation: None,
             outlasts_outages: false,
+            block_waits: Arc::default(),
         }
     }
 }

@@ -170,6 +170,11 @@ impl BlockStore {
         self.bucket.objects().is_uploading()
     }
 
+    /// For how long the transfer of one block has waited at most, also if others move.
+    pub fn longest_block_wait(&self) -> std::time::Duration {
+        self.bucket.longest_block_wait()
+    }
+
     /// As `ObjectStore::stall`.
     pub fn stall(&self) -> Option<holdfast_common::wait::Wait> {
         self.bucket.objects().stall()

@@ -20,13 +20,18 @@ use holdfast_proto::pb;
 use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::OwnedMutexGuard;
 
 impl<M: MetaApi> Data<M> {
     /// For the owner of a policy that decides which files to fetch ahead.
     pub fn prefetcher(&self) -> Arc<Prefetcher<M>> {
         self.prefetcher.clone()
+    }
+
+    /// As `BlockStore::longest_block_wait`.
+    pub fn longest_block_wait(&self) -> Duration {
+        self.fetcher.store().longest_block_wait()
     }
 
     // What the mount knows about its open files, and the events that change it.

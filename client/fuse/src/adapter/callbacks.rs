@@ -345,7 +345,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let route = if owner.is_some() { Route::Direct } else { Route::Pages };
         let transfer = Transfer { fh: Fh(fh.0), offset, thread: req.pid(), route };
         let keeps_atime = Access::of_flags(flags.0).keeps_atime;
-        let job = Job::new(Needs::Data, Footprint::through(Kind::Unordered, transfer.fh));
+        let job = Job::new(Needs::Data, Footprint::through(Kind::Reads, transfer.fh));
         let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.read(transfer, size, keeps_atime).await };
         self.run(job, Asked::new(req, "read", self.ino(ino)), reply, work, View::data);
     }

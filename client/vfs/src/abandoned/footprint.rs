@@ -17,9 +17,11 @@ pub struct Footprint {
 
 #[derive(Clone, Copy, Debug, Default)]
 pub enum Kind {
-    /// It waits for no other request. A change may be waiting for it, as for a read of pages.
+    /// It waits for no other request. A change may be waiting for it.
     #[default]
     Unordered,
+    /// The same for a read of data.
+    Reads,
     /// The same for the pages of a mapping.
     WritesBack,
     /// It must see earlier changes of its inode.
@@ -44,7 +46,7 @@ impl Footprint {
     /// Whether this request must see the outcome of an earlier one, as it would have after a reply in time.
     pub(super) fn conflicts_with(&self, earlier: &Footprint) -> bool {
         match (self.kind, earlier.kind) {
-            (Kind::Unordered | Kind::WritesBack, _) => false,
+            (Kind::Unordered | Kind::Reads | Kind::WritesBack, _) => false,
             (Kind::Releases, _) => earlier.handles.contains(&self.handles[0]),
             // The data of a closed file may still be discarded, so no new handle shows it.
             (_, Kind::ChangesInode) | (Kind::Opens, Kind::Closes(_)) => self.ino == earlier.ino,

@@ -59,8 +59,7 @@ impl Read<'_> {
         }
         let headers = response.headers_mut();
         let modified = text(headers, "last-modified").and_then(|date| httpdate::parse_http_date(date).ok());
-        let is_usual =
-            text(headers, "last-modified").is_some_and(|date| chrono::DateTime::parse_from_rfc2822(date).is_ok());
+        let is_usual = text(headers, "last-modified").is_some_and(|date| jiff::fmt::rfc2822::parse(date).is_ok());
         if !is_usual {
             set(headers, "last-modified", &httpdate::fmt_http_date(modified.unwrap_or(UNIX_EPOCH)));
         }

@@ -208,7 +208,7 @@ fn path_in(href: &str) -> &str {
 /// Whole seconds, as the headers of an object have them. 1970 if it is no time.
 fn time(text: &str) -> pb::TimeSpec {
     let of_http = || Some(httpdate::parse_http_date(text).ok()?.duration_since(UNIX_EPOCH).ok()?.as_secs() as i64);
-    let sec = chrono::DateTime::parse_from_rfc3339(text).ok().map(|time| time.timestamp()).or_else(of_http);
+    let sec = text.parse().ok().map(jiff::Timestamp::as_second).or_else(of_http);
     pb::TimeSpec { sec: sec.unwrap_or(0), nsec: 0 }
 }
 

@@ -64,8 +64,10 @@ fn mode_of(text: &str, size: u64) -> Option<u32> {
 
 /// Seconds since 1970, with or without a fraction, or a time of RFC 3339.
 fn time_of(text: &str) -> Option<pb::TimeSpec> {
-    if let Ok(time) = chrono::DateTime::parse_from_rfc3339(text) {
-        return Some(pb::TimeSpec { sec: time.timestamp(), nsec: time.timestamp_subsec_nanos().min(999_999_999) });
+    if let Ok(time) = text.parse::<jiff::Timestamp>() {
+        let nanos = time.as_nanosecond();
+        let sec = nanos.div_euclid(1_000_000_000) as i64;
+        return Some(pb::TimeSpec { sec, nsec: nanos.rem_euclid(1_000_000_000) as u32 });
     }
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
     Some(pb::TimeSpec { sec: seconds.parse().ok()?, nsec: format!("{fraction:0<9.9}").parse().ok()? })

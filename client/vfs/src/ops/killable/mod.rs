@@ -116,12 +116,15 @@ impl<M: MetaApi> Killable<M> {
         let Some(limit) = self.vfs.options.soft_limit.filter(|_| has_caller) else {
             return std::future::pending().await;
         };
-        let Footprint { kind, ino, handles, .. } = self.footprint;
-        let is_read = matches!(kind, Kind::Unordered) && handles[0].is_some();
+        let Footprint { kind, ino, .. } = self.footprint;
+        let is_read = matches!(kind, Kind::Reads);
         // The program has waited for the read-ahead already.
         let is_repeated = is_read && self.vfs.abandoned.may_repeat_read(ino);
         sleep(if is_repeated { STALL_MAX } else { limit }).await;
-        while !self.vfs.waits().iter().any(|wait| wait.time >= limit) {
+        // The store may fail for some blocks only. That is no reason to end a wait for a lock.
+        let may_need_blocks = !matches!(kind, Kind::Unordered);
+        let waits_for_block = || may_need_blocks && self.vfs.data.longest_block_wait() >= limit;
+        while !self.vfs.waits().iter().any(|wait| wait.time >= limit) && !waits_for_block() {
             sleep(POLL_INTERVAL).await;
         }
         if is_read && !is_repeated {
