@@ -140,7 +140,8 @@ fn whole(text: &str, unit: Duration, units: &str) -> Result<u64, String> {
 /// What is wrong, for clap.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let span = SpanParser::new().parse_span(text.trim().to_ascii_lowercase()).ok();
-    let is_plain = !text.contains(['M', ':']);
+    // jiff takes a comma for a decimal point, but people write 8,760h for a year.
+    let is_plain = !text.contains(['M', ':', ',']);
     let duration = span.filter(|span| is_plain && !span.is_negative()).and_then(length_of);
     duration.ok_or_else(|| format!("\"{text}\" is not a time; write it as 500ms, 30s, 5m, 1h or 7d"))
 }
@@ -221,7 +222,7 @@ mod tests {
             assert_eq!(whole_ms(text), Ok(ms), "{text}");
             assert_eq!(seconds(text), Ok(ms as f64 / 1000.0), "{text}");
         }
-        for text in ["", "s", "1M", "-1s", "1..5s", "soon", "1h ago", "01:00:00"] {
+        for text in ["", "s", "1M", "-1s", "1..5s", "soon", "1h ago", "01:00:00", "8,760h"] {
             assert!(whole_ms(text).unwrap_err().contains("write it as 500ms"), "{text}");
         }
     }

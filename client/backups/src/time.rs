@@ -9,6 +9,7 @@ use jiff::Timestamp;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use std::ops::Range;
+use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 const LOCAL: [&str; 2] = ["%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%d %H:%M"];
@@ -35,10 +36,34 @@ pub fn parse(text: &str) -> Result<i64, ClientError> {
     if text.trim().ends_with(" ago") {
         units::refuse_months(text).map_err(ClientError::Usage)?;
     }
-    let zone = TimeZone::system();
-    parse_in(&zone, text).or_else(|why| {
-        other_spelling(&zone, text.trim(), now()).ok_or_else(|| ClientError::Usage(format!("\"{text}\" {why}")))
+    read(local_zone().as_ref(), text, now()).map_err(|why| ClientError::Usage(format!("\"{text}\" {why}")))
+}
+
+/// None: the variable TZ names no zone. A machine without any setting has UTC.
+fn local_zone() -> Option<TimeZone> {
+    TimeZone::try_system().ok().or_else(|| match std::env::var("TZ") {
+        Ok(name) => zone_in_file(name.trim_start_matches(':')),
+        Err(_) => Some(TimeZone::UTC),
     })
+}
+
+/// For names such as posix/Asia/Tokyo, which jiff leaves out of the system's database.
+fn zone_in_file(name: &str) -> Option<TimeZone> {
+    TimeZone::tzif(name, &std::fs::read(Path::new("/usr/share/zoneinfo").join(name)).ok()?).ok()
+}
+
+/// Without a zone, only a text counts that means the same everywhere.
+fn read(zone: Option<&TimeZone>, text: &str, now: i64) -> Result<i64, String> {
+    let read_in = |zone| parse_in(zone, text).or_else(|why| other_spelling(zone, text.trim(), now).ok_or(why));
+    if let Some(zone) = zone {
+        return read_in(zone);
+    }
+    let [utc, elsewhere] = [TimeZone::UTC, TimeZone::fixed(Offset::constant(1))];
+    let seconds = read_in(&utc)?;
+    if read_in(&elsewhere) == Ok(seconds) {
+        return Ok(seconds);
+    }
+    Err("is a local time, but TZ names no known zone: add an offset, or set TZ to a name such as Europe/Berlin".into())
 }
 
 fn other_spelling(zone: &TimeZone, text: &str, now: i64) -> Option<i64> {
@@ -139,7 +164,7 @@ fn with_minutes(offset: Offset) -> String {
 
 /// The time in UTC, as `holdfast backup --list` shows it, and the local time if that differs.
 pub fn show(seconds: i64) -> String {
-    show_in(&TimeZone::system(), seconds)
+    show_in(&local_zone().unwrap_or(TimeZone::UTC), seconds)
 }
 
 fn show_in(zone: &TimeZone, seconds: i64) -> String {
@@ -258,6 +283,15 @@ mod tests {
         assert!(twice.contains("+02:00 or +01:00"), "{twice}");
         assert_eq!(parse_in(&berlin(), "2026-10-25 02:30+02:00").map(rfc3339), Ok("2026-10-25T00:30:00Z".to_owned()));
         assert!(parse_in(&berlin(), "2026-03-29 02:30").is_err_and(|why| why.contains("never was")));
+    }
+
+    #[test]
+    fn an_unknown_zone_is_not_taken_for_utc() {
+        for text in ["2026-12-22 20:41", "20:41"] {
+            assert!(read(None, text, 1_800_000_000).is_err_and(|why| why.contains("TZ names no known zone")), "{text}");
+        }
+        assert_eq!(read(None, "1970-01-01T01:01+01:00", 0), Ok(60));
+        assert_eq!(read(None, "1min ago", 100), Ok(40));
     }
 
     #[test]

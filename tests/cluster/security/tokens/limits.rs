@@ -107,6 +107,22 @@ fn a_new_quota_limits_inodes_and_an_old_one_stays_as_it_is() {
 }
 
 #[test]
+fn an_upload_that_the_store_refuses_fails_and_its_data_stays() {
+    let s3 = S3Server::open_to_all();
+    let store = FaultyHttp::start(s3.port(), true);
+    let url = s3.bucket_url().replace(&format!(":{}/", s3.port()), &format!(":{}/", store.port));
+    let scene = Scene::with(1, Some(&url), &["--option", "retry_deadline_ms=500"]);
+    let issued = scene.issue("job", WRITES);
+    let mount = issued.mount(&[]);
+    let data = pattern(0, 100_000);
+    store.inject("PUT", "chunks", Fault::DENIED, u32::MAX);
+    let refusal = save(&mount.path("output"), &data).expect_err("the store refuses");
+    assert_eq!(refusal.raw_os_error(), Some(libc::EIO));
+    store.heal();
+    wait_for("the data", || fs::read(scene.whole.path("job/output")).ok().filter(|read| *read == data));
+}
+
+#[test]
 fn a_proxy_that_starts_beside_a_full_store_admits_writers() {
     let s3 = S3Server::open_to_all();
     let store = FaultyHttp::start(s3.port(), true);
