@@ -93,6 +93,11 @@ impl ProxyStore {
             Some(Code::NotFound) => ObjectError::NotFound(key.to_owned()),
             Some(Code::ResourceExhausted) => ObjectError::new(Cause::Full, why),
             Some(Code::Aborted) => ObjectError::busy(why, BUSY_PAUSE),
+            // The store has refused a put, as it may for a moment while keys or a policy change.
+            Some(Code::FailedPrecondition) => match ObjectError::new(Cause::Denied, why) {
+                ObjectError::Refused(reason) => ObjectError::Unavailable(reason),
+                error => error,
+            },
             Some(Code::AlreadyExists | Code::InvalidArgument | Code::PermissionDenied) => ObjectError::refused(why),
             _ => {
                 let mut state = self.state.lock();

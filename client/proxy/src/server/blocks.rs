@@ -122,17 +122,18 @@ pub struct Blocks {
     pub connection: CancellationToken,
 }
 
+/// The proxy does not repeat a refused put, so the holder does that for one round.
 fn store_error(error: &ObjectError) -> Status {
     if error.is_full() {
-        Status::resource_exhausted("the object store has no room")
-    } else {
-        failure("store a block", error)
+        return Status::resource_exhausted("the object store has no room");
     }
+    let status = unavailable("store a block", error);
+    if error.is_outage() { status } else { Status::failed_precondition(status.message()) }
 }
 
-/// The holder waits only for a store that is away. The store's own refusal fails the program.
-fn failure(action: &'static str, error: &ObjectError) -> Status {
-    let status = unavailable(action, error);
+/// The holder waits only for a store that is away. The store's own refusal of a read fails the program.
+fn read_error(error: &ObjectError) -> Status {
+    let status = unavailable("read a block", error);
     if error.is_outage() { status } else { Status::permission_denied(status.message()) }
 }
 
@@ -169,7 +170,7 @@ impl Blocks {
                 tracing::warn!(token = self.holder.id, ino = placement.ino, %error, "a block is damaged or gone");
                 Err(not_shown())
             }
-            Err(ClientError::Object(error)) => Err(failure("read a block", &error)),
+            Err(ClientError::Object(error)) => Err(read_error(&error)),
             Err(error) => Err(unavailable("read a block", &error)),
         }
     }
@@ -182,7 +183,7 @@ impl Blocks {
         match self.proxy.bucket.get_range(name, range, Priority::Demand).await {
             Ok(bytes) => Ok(vec![bytes]),
             Err(BlockError::Flawed(..)) => Err(not_shown()),
-            Err(BlockError::Store(error)) => Err(failure("read a block", &error)),
+            Err(BlockError::Store(error)) => Err(read_error(&error)),
         }
     }
 

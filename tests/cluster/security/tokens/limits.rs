@@ -107,7 +107,7 @@ fn a_new_quota_limits_inodes_and_an_old_one_stays_as_it_is() {
 }
 
 #[test]
-fn an_upload_that_the_store_refuses_fails_and_its_data_stays() {
+fn an_upload_that_the_store_refuses_fails_only_after_a_round_and_its_data_stays() {
     let s3 = S3Server::open_to_all();
     let store = FaultyHttp::start(s3.port(), true);
     let url = s3.bucket_url().replace(&format!(":{}/", s3.port()), &format!(":{}/", store.port));
@@ -115,6 +115,11 @@ fn an_upload_that_the_store_refuses_fails_and_its_data_stays() {
     let issued = scene.issue("job", WRITES);
     let mount = issued.mount(&[]);
     let data = pattern(0, 100_000);
+    save(&mount.path("first"), &data).expect("saves");
+    store.inject("PUT", "chunks", Fault::DENIED, 3);
+    save(&mount.path("second"), &data).expect("a short denial fails no call");
+    assert_eq!(store.count(&Fault::DENIED), 3);
+
     store.inject("PUT", "chunks", Fault::DENIED, u32::MAX);
     let refusal = save(&mount.path("output"), &data).expect_err("the store refuses");
     assert_eq!(refusal.raw_os_error(), Some(libc::EIO));
