@@ -335,6 +335,9 @@ fn refuse(fault: Option<&Fault>) -> Option<Option<String>> {
         Fault::Says(status, body) if body.starts_with("<Error>") => {
             says(&format!("{status} Injected"), "Content-Type: application/xml\r\n", body)
         }
+        Fault::Says(status, body) if body.starts_with("<html>") => {
+            says(&format!("{status} Injected"), "Content-Type: text/html; charset=utf-8\r\n", body)
+        }
         Fault::Says(status, body) => says(&format!("{status} Injected"), "", body),
         Fault::Busy(status, seconds) => empty(&format!("{status} Injected"), &format!("Retry-After: {seconds}\r\n")),
         Fault::Redirect(status, to) => empty(&format!("{status} Injected"), &format!("Location: {to}\r\n")),

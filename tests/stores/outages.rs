@@ -59,6 +59,21 @@ async fn the_404_of_a_proxy_before_webdav_is_no_missing_object() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_web_page_of_a_proxy_is_no_deletion() {
+    let server = S3Server::start();
+    let (proxy, store) = behind_a_proxy(&StoreConfig::s3(&server), server.port());
+    for status in [200, 404] {
+        assert_eq!(store.put(KEY, BODY).await, Ok(()));
+        let page = Fault::Says(status, "<html><body>Back soon</body></html>");
+        proxy.inject("POST", "", page.clone(), u32::MAX);
+        proxy.inject("DELETE", "", page, 3);
+        assert_eq!(store.delete_all(&[KEY.to_owned()]).await, Ok(()));
+        assert_eq!(store.head(KEY).await, Err(ObjectError::NotFound(KEY.to_owned())), "{status}");
+        proxy.heal();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_store_that_has_worked_is_asked_again_unless_it_answers_about_the_object() {
     let server = S3Server::start();
     let (proxy, store) = behind_a_proxy(&StoreConfig::s3(&server), server.port());
@@ -197,7 +212,8 @@ fn an_object_that_the_store_cannot_read_is_named_and_repaired() {
         holdfast replica add far --storage file --bucket far; holdfast backup --replica far");
     proxy.inject("GET", "_0_5", Fault::Status(500), u32::MAX);
     proxy.inject("GET", "_0_13", Fault::DENIED, u32::MAX);
-    scene.sh("fails 1 holdfast fsck --deep; says /victim; says /other; says 'the store cannot read it'");
+    scene.sh("fails 1 holdfast fsck --deep; says /victim; says /other; says 'the store cannot read it'
+        says 'check the store'; if says 'remove the file'; then false; fi");
     proxy.take_seen();
     scene.sh("holdfast fsck --deep --repair >said || true; says 'copied from replica far'");
     assert!(proxy.seen().iter().any(|seen| seen.method == "PUT" && seen.target.ends_with("_0_5")));

@@ -37,6 +37,9 @@ pub(super) const OBJECT_BYTES_MIN: u32 = 128 << 10;
 const STAGED_PAUSE: Duration = Duration::from_secs(2);
 const ARCHIVE_REMEDY: &str =
     "remove the lifecycle rule that archives, restore the object in the store, and give it a class that can be read";
+const UNREADABLE_REMEDY: &str = "check the store and the permission to read, and run this command again. If the store \
+                                 has lost the object, put it back from a backup of the bucket; --repair takes it \
+                                 from a replica that has it";
 
 /// Which blocks are checked, and how.
 #[derive(Clone, Copy, Default)]
@@ -83,6 +86,15 @@ impl Wrong {
             Wrong::Flawed(flaw) => flaw.to_string(),
             Wrong::Archived => "it is archived".to_owned(),
             Wrong::Unreadable(error) => format!("the store cannot read it ({error})"),
+        }
+    }
+
+    /// None: the bytes are lost. An unreadable object may be whole, so nobody is told to remove its file.
+    fn remedy(&self) -> Option<&'static str> {
+        match self {
+            Wrong::Flawed(_) => None,
+            Wrong::Archived => Some(ARCHIVE_REMEDY),
+            Wrong::Unreadable(_) => Some(UNREADABLE_REMEDY),
         }
     }
 }
@@ -348,7 +360,7 @@ impl<'a> ObjectCheck<'a> {
                 continue;
             };
             let why = wrong.why();
-            let remedy = (wrong == Wrong::Archived).then_some(ARCHIVE_REMEDY);
+            let remedy = wrong.remedy();
             for place in places {
                 self.found.add(&block.key(), &why, remedy, place.ino, place.shown(block, self.volume.block_bytes));
             }

@@ -186,6 +186,9 @@ impl Wire {
                 answer = self.send(request, None).await.map_err(broken)?;
             }
         }
+        if self.is_false_deletion(request, &answer) {
+            return Err(ObjectError::new(Cause::Transient, "the reply is a web page, and not the store's"));
+        }
         match answer {
             Answer::Success(response) if is_listing(request) => self.read_page(response).await,
             Answer::Success(response) => self.accept(request, sent.as_deref(), response).await,
@@ -196,6 +199,18 @@ impl Wire {
                 Ok(response)
             }
         }
+    }
+
+    /// Whether a proxy has answered a deletion with a status that would mean that the object is gone. Nothing else
+    /// would show it, because the true reply has no body.
+    fn is_false_deletion(&self, request: &HttpRequest, answer: &Answer) -> bool {
+        let (status, headers) = match answer {
+            Answer::Success(response) => (response.status(), response.headers()),
+            Answer::Failure(reply) => (reply.status, &reply.headers),
+        };
+        // Some servers give their empty 204 the type of a web page.
+        let means_gone = matches!(status.as_u16(), 200..=203 | 404 | 410);
+        request.method() == "DELETE" && means_gone && !self.is_webdav() && witness::is_web_page(headers)
     }
 
     /// The few failures that the crate handles itself.
