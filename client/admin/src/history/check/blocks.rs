@@ -13,6 +13,7 @@
 
 use super::mend::Mender;
 use super::unreadable::Unreadable;
+use super::wrong::{Wrong, flaw_of};
 use crate::spill::{Sortable, Spill, halves, joined};
 use crate::transfer::stale::{ImportCheck, Staleness};
 use crate::volume::inspection::Inspection;
@@ -35,11 +36,6 @@ const NAMED_MAX: u64 = 100_000;
 /// A smaller object counts as so many bytes in the rate of a scrub, which thus bounds requests too.
 pub(super) const OBJECT_BYTES_MIN: u32 = 128 << 10;
 const STAGED_PAUSE: Duration = Duration::from_secs(2);
-const ARCHIVE_REMEDY: &str =
-    "remove the lifecycle rule that archives, restore the object in the store, and give it a class that can be read";
-const UNREADABLE_REMEDY: &str = "check the store and the permission to read, and run this command again. If the store \
-                                 has lost the object, put it back from a backup of the bucket; --repair takes it \
-                                 from a replica that has it";
 
 /// Which blocks are checked, and how.
 #[derive(Clone, Copy, Default)]
@@ -68,34 +64,6 @@ impl Scope<'_> {
     /// An object stays in its part, whichever files show it. The factor spreads ids that follow each other.
     pub(super) fn has(&self, slice_id: u64) -> bool {
         self.part.is_none_or(|part| (slice_id.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as u32 % PARTS == part)
-    }
-}
-
-/// Why a block cannot be read.
-#[derive(Clone, PartialEq, Eq)]
-enum Wrong {
-    Flawed(Flaw),
-    Archived,
-    /// The store answers other requests.
-    Unreadable(ObjectError),
-}
-
-impl Wrong {
-    fn why(&self) -> String {
-        match self {
-            Wrong::Flawed(flaw) => flaw.to_string(),
-            Wrong::Archived => "it is archived".to_owned(),
-            Wrong::Unreadable(error) => format!("the store cannot read it ({error})"),
-        }
-    }
-
-    /// None: the bytes are lost. An unreadable object may be whole, so nobody is told to remove its file.
-    fn remedy(&self) -> Option<&'static str> {
-        match self {
-            Wrong::Flawed(_) => None,
-            Wrong::Archived => Some(ARCHIVE_REMEDY),
-            Wrong::Unreadable(_) => Some(UNREADABLE_REMEDY),
-        }
     }
 }
 
@@ -460,16 +428,6 @@ impl<'a> ObjectCheck<'a> {
             Err(ClientError::Refused(_)) => Ok(false),
             Err(error) => Err(error),
         }
-    }
-}
-
-/// What a look at a block has found. None: it is sound.
-fn flaw_of(looked: Result<Result<(), Flaw>, BlockError>) -> Result<Option<Wrong>, ObjectError> {
-    match looked {
-        Ok(Ok(())) => Ok(None),
-        Ok(Err(flaw)) | Err(BlockError::Flawed(_, flaw)) => Ok(Some(Wrong::Flawed(flaw))),
-        Err(BlockError::Store(error)) if error.is_archived() => Ok(Some(Wrong::Archived)),
-        Err(BlockError::Store(error)) => Err(error),
     }
 }
 

@@ -10,3 +10,4 @@ pub mod record;
 mod replicas;
 mod unreadable;
 pub mod usage;
+mod wrong;
