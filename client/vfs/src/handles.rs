@@ -75,7 +75,7 @@ pub struct FileHandle {
     pub bypasses_pages: bool,
     /// Its open has made the file.
     pub is_creator: bool,
-    /// Whether its first write at the end of the file had RWF_APPEND.
+    /// Whether its first write at or beyond the end of the file had RWF_APPEND.
     pub uses_append_flag: OnceLock<bool>,
     /// The next read moves the access time.
     pub atime_due: AtomicBool,

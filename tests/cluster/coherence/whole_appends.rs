@@ -185,6 +185,23 @@ fn a_long_direct_write_with_rwf_append_keeps_the_order_of_its_parts() {
     }
 }
 
+/// The later parts arrive while the mount still looks at the caller of the first one.
+#[test]
+fn a_long_direct_write_with_rwf_append_keeps_its_order_as_the_first_write_of_a_descriptor() {
+    let dir = shared::fresh_dir();
+    let record: Vec<u8> = (0..4).flat_map(|part| vec![part; 1 << 20]).collect();
+    for round in 0..12 {
+        let path = dir.join(round.to_string());
+        for count in 1..=3 {
+            let mut options = File::options();
+            options.read(true).write(true).create(true).truncate(false).custom_flags(libc::O_DIRECT);
+            let log = options.open(&path).unwrap();
+            assert_eq!(write_with_flag(&log, &record, 0, libc::RWF_APPEND), Ok(()));
+            assert!(fs::read(&path).unwrap() == record.repeat(count), "record {count} of round {round}");
+        }
+    }
+}
+
 /// pwritev2(2) of all bytes. Returns the errno of a failure.
 fn write_with_flag(file: &File, bytes: &[u8], offset: i64, flag: i32) -> Result<(), Option<i32>> {
     let part = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };

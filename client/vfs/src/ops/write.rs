@@ -137,11 +137,11 @@ impl<M: MetaApi> Vfs<M> {
             return !opts_out && self.pages.admit_append(ino, offset, route).await;
         }
         // No request tells of RWF_APPEND, and a look at each caller would be slow. So the first write of a handle at
-        // the end of the file decides whether its later ones get a look.
+        // or beyond the end of the file decides whether its later ones get a look.
         let begins_new_file = handle.is_creator && offset == 0;
         let is_suspect = match handle.uses_append_flag.get() {
             Some(uses_flag) => *uses_flag,
-            None => !begins_new_file && self.pages.may_be_end(ino, offset),
+            None => !begins_new_file && self.pages.may_be_part_of_append(ino, offset, route),
         };
         if !is_suspect && !self.pages.may_be_old_end(ino, offset) {
             return false;

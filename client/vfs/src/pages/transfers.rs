@@ -96,9 +96,9 @@ impl<M: MetaApi> PageCache<M> {
         self.with(ino, |pages, known, _| offset > known.size && pages.may_be_long(known)) == Some(true)
     }
 
-    /// Whether the kernel may take this offset for the end of a file.
-    pub(crate) fn may_be_end(&self, ino: Ino, offset: u64) -> bool {
-        self.with(ino, |pages, _, _| pages.ends().contains(&offset)) == Some(true)
+    /// As `Pages::may_be_part_of_append`.
+    pub(crate) fn may_be_part_of_append(&self, ino: Ino, offset: u64, route: Route) -> bool {
+        self.with(ino, |pages, _, _| pages.may_be_part_of_append(offset, route)) == Some(true)
     }
 
     /// Whether the kernel may have any size of a file, as after a hand-over.

@@ -24,6 +24,12 @@ impl Pages {
         self.append_offsets.clone().unwrap_or(0..=u64::MAX)
     }
 
+    /// The requests of a direct write arrive in any order, so the first to arrive may lie beyond the end.
+    pub(crate) fn may_be_part_of_append(&self, offset: u64, route: Route) -> bool {
+        let offsets = self.ends();
+        offsets.contains(&offset) || (route == Route::Direct && offset > *offsets.end())
+    }
+
     /// Whether a write with this offset is an append. Waits for the earlier requests of its system call.
     pub(crate) fn admit_append(&self, offset: u64, route: Route, stall: &mut Stall, now: Instant) -> Next<bool> {
         let offsets = self.ends();
