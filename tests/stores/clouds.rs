@@ -40,7 +40,7 @@ async fn the_name_of_an_object_decides_nothing() {
         let error = store.get(name).await.expect_err("denied");
         assert!(!error.is_full() && !error.is_archived() && !error.is_too_large(), "{error}");
         proxy.take_seen();
-        assert_eq!(store.delete_all(&[name.to_owned()]).await, Ok(()));
+        assert_eq!(store.delete_all(&[name.to_owned(), "other".to_owned()]).await, Ok(()));
         assert_eq!(take_methods(&proxy), ["POST"]);
     }
 }

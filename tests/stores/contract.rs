@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_blocks::keys;
-use holdfast_blocks::object::{self, ObjectError, ObjectStore};
+use holdfast_blocks::object::{self, ObjectError, Store};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::DataConfig;
@@ -23,17 +23,17 @@ const PREFIX: &str = "volume-01234567/";
 pub const BLOCK_BYTES: u32 = 1 << 20;
 
 /// Opens the whole bucket, with the objects of all volumes.
-pub fn open_bare(config: &StoreConfig) -> Arc<dyn ObjectStore> {
+pub fn open_bare(config: &StoreConfig) -> Store {
     object::open(&config.storage(), "", std::sync::Arc::default()).expect("the settings are right")
 }
 
-pub fn open(storage: &pb::Storage) -> Arc<dyn ObjectStore> {
+pub fn open(storage: &pb::Storage) -> Store {
     object::open(storage, PREFIX, std::sync::Arc::default()).expect("the settings are right")
 }
 
 /// A store that hedges nothing, because a hedge needs a second request in flight. The slower copy of a hedged put may
 /// undo a later delete or overwrite of its block.
-fn open_unhedged(config: &StoreConfig) -> Arc<dyn ObjectStore> {
+fn open_unhedged(config: &StoreConfig) -> Store {
     let mut storage = config.storage();
     storage.options.insert("requests_max".into(), "1".into());
     open(&storage)
@@ -44,7 +44,7 @@ fn unhedged_key(block_key: &str) -> String {
     format!("many/{block_key}")
 }
 
-async fn keeps_the_contract(store: &dyn ObjectStore) {
+async fn keeps_the_contract(store: &Store) {
     let key = "chunks/0/1/1234_0_100000";
     let body = Bytes::from((0..100_000_u32).map(|n| (n % 251) as u8).collect::<Vec<u8>>());
     assert_eq!(store.get(key).await, Err(ObjectError::NotFound(key.into())));
@@ -89,7 +89,7 @@ async fn keeps_the_contract(store: &dyn ObjectStore) {
     assert_eq!(listed(store, "").await, [], "the proof must leave no objects");
 }
 
-async fn listed(store: &dyn ObjectStore, prefix: &str) -> Vec<(String, u64)> {
+async fn listed(store: &Store, prefix: &str) -> Vec<(String, u64)> {
     let mut list = store.list(prefix).await.expect("list");
     list.sort();
     list
@@ -99,7 +99,7 @@ async fn listed(store: &dyn ObjectStore, prefix: &str) -> Vec<(String, u64)> {
 pub const MORE_THAN_A_PAGE: u64 = 1050;
 
 /// Puts, reads and deletes full blocks and many small objects in parallel.
-async fn keeps_many(store: &dyn ObjectStore, count: u64) {
+async fn keeps_many(store: &Store, count: u64) {
     let block = |n: u64| Bytes::from(vec![n as u8 + 1; 4 << 20]);
     let blocks = (0..8_u64).map(|n| async move {
         let key = unhedged_key(&keys::block_key(n, 0, 4 << 20));
@@ -124,7 +124,7 @@ async fn keeps_many(store: &dyn ObjectStore, count: u64) {
     assert_eq!(listed(store, "").await, []);
 }
 
-async fn keeps_a_file(store: Arc<dyn ObjectStore>) {
+async fn keeps_a_file(store: Store) {
     let meta = Arc::new(MemoryMeta::new());
     let data = testing::data(meta.clone(), store.clone(), DataConfig { block_bytes: 1 << 20, ..DataConfig::default() });
     let body = Bytes::from((0..5_000_000_u32).map(|n| ((n * 7) >> 3) as u8).collect::<Vec<u8>>());
@@ -150,10 +150,10 @@ async fn keeps_a_file(store: Arc<dyn ObjectStore>) {
 /// Runs all the tests above on an empty store.
 pub async fn keeps_all(config: &StoreConfig, count: u64) {
     let store = open(&config.storage());
-    object::prove(&*store, BLOCK_BYTES).await.expect("the store must work");
+    object::prove(&store, BLOCK_BYTES).await.expect("the store must work");
     let unhedged = open_unhedged(config);
-    keeps_the_contract(&*unhedged).await;
-    keeps_many(&*store, count).await;
+    keeps_the_contract(&unhedged).await;
+    keeps_many(&store, count).await;
     keeps_a_file(unhedged).await;
 }
 
@@ -189,7 +189,7 @@ async fn only_a_hedged_put_can_arrive_after_the_delete_of_its_object() {
     let config = server.config.through(proxy.port);
     let store = open(&config.storage());
     let block = keys::block_key(1, 0, 1);
-    let put_and_delete = async |store: &dyn ObjectStore, key: &str| {
+    let put_and_delete = async |store: &Store, key: &str| {
         store.put(key, Bytes::from_static(b"x")).await.expect("put");
         store.delete(key).await.expect("delete");
     };
@@ -198,12 +198,12 @@ async fn only_a_hedged_put_can_arrive_after_the_delete_of_its_object() {
     proxy.inject("PUT", "", Fault::Slow(Duration::from_millis(2500)), 2);
     let unhedged = open_unhedged(&config);
     let other = unhedged_key(&block);
-    tokio::join!(put_and_delete(&*unhedged, &block), put_and_delete(&*store, &other));
+    tokio::join!(put_and_delete(&unhedged, &block), put_and_delete(&store, &other));
     assert_eq!(proxy.seen().iter().filter(|seen| seen.method == "PUT").count(), 2);
 
     proxy.inject("PUT", "", Fault::Held, 1);
-    put_and_delete(&*store, &block).await;
-    assert_eq!(listed(&*store, "").await, []);
+    put_and_delete(&store, &block).await;
+    assert_eq!(listed(&store, "").await, []);
     proxy.heal();
     let arrival = async {
         while store.head(&block).await.is_err() {
@@ -211,13 +211,13 @@ async fn only_a_hedged_put_can_arrive_after_the_delete_of_its_object() {
         }
     };
     tokio::time::timeout(Duration::from_secs(90), arrival).await.expect("the slower copy arrives");
-    assert_eq!(listed(&*store, "").await, [(block, 1)]);
+    assert_eq!(listed(&store, "").await, [(block, 1)]);
 }
 
 /// Proves a store with wrong settings. The error must be one line that says what to check, without any secret.
 async fn refused(mut storage: pb::Storage, step: &str, says: &str) {
     storage.options.insert("retry_deadline_ms".into(), "500".into());
-    let error = object::prove(&*open(&storage), BLOCK_BYTES).await.expect_err("these settings are wrong");
+    let error = object::prove(&open(&storage), BLOCK_BYTES).await.expect_err("these settings are wrong");
     let text = error.to_string();
     process::report(&text);
     assert!(matches!(error, ClientError::Object(_)) && text.contains(step) && text.contains(says), "{text}");
@@ -282,7 +282,7 @@ async fn a_bucket_that_vanishes_fails_at_once_and_works_again_when_it_is_back() 
     let directory = tempfile::tempdir().expect("tempdir");
     let bucket = directory.path().join("bucket");
     let store = open(&StoreConfig::directory(&bucket).storage());
-    object::prove(&*store, BLOCK_BYTES).await.expect("prove");
+    object::prove(&store, BLOCK_BYTES).await.expect("prove");
     let meta = Arc::new(MemoryMeta::new());
     let data = testing::data(meta.clone(), store, DataConfig { cache_bytes_max: 0, ..DataConfig::default() });
     let file = data.open(&meta.create(Ino::new(1)));

@@ -7,7 +7,7 @@ use crate::mounts::objects;
 use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_blocks::keys;
-use holdfast_blocks::object::{self, ObjectError, ObjectStore};
+use holdfast_blocks::object::{self, ObjectError, Store};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::testing::{self, FileCalls, MemoryMeta};
@@ -30,7 +30,7 @@ const INO: u64 = 3;
 struct Setup {
     proxy: FaultyHttp,
     config: StoreConfig,
-    store: Arc<dyn ObjectStore>,
+    store: Store,
     meta: Arc<MemoryMeta>,
     data: Arc<Data<MemoryMeta>>,
     _server: Server,
@@ -85,7 +85,7 @@ impl Setup {
     }
 }
 
-fn reader(meta: &Arc<MemoryMeta>, store: &Arc<dyn ObjectStore>) -> Arc<Data<MemoryMeta>> {
+fn reader(meta: &Arc<MemoryMeta>, store: &Store) -> Arc<Data<MemoryMeta>> {
     testing::data(meta.clone(), store.clone(), DataConfig { block_bytes: BLOCK_BYTES_MIN, ..DataConfig::default() })
 }
 
@@ -213,7 +213,7 @@ async fn webdav_is_asked_whether_it_has_what_it_took() {
 async fn a_store_that_lists_late_is_waited_for_by_format_and_by_nothing_else() {
     let setup = Setup::s3(&[]);
     setup.proxy.inject("GET", "list-type=2", Fault::ListNothing, 2);
-    object::prove(&*setup.store, BLOCK_BYTES).await.expect("it is listed at last");
+    object::prove(&setup.store, BLOCK_BYTES).await.expect("it is listed at last");
     assert_eq!(setup.proxy.count(&Fault::ListNothing), 2);
 
     setup.proxy.inject("GET", "list-type=2", Fault::ListNothing, u32::MAX);
@@ -221,7 +221,7 @@ async fn a_store_that_lists_late_is_waited_for_by_format_and_by_nothing_else() {
     assert!(setup.read_cold(INO).await.expect("read") == body(1));
     setup.meta.remove(Ino::new(INO));
     assert_eq!(setup.data.reclaim().await, Ok(1));
-    let error = object::prove(&*setup.store, BLOCK_BYTES).await.expect_err("never listed").to_string();
+    let error = object::prove(&setup.store, BLOCK_BYTES).await.expect_err("never listed").to_string();
     assert!(error.contains("step list"), "{error}");
     setup.proxy.heal();
     assert_eq!(setup.object_count().await, 0, "deleted without a listing, and the proof left nothing");

@@ -89,7 +89,7 @@ async fn without_signatures_no_machine_is_asked_for_a_token() {
     let mut storage = google.config.storage();
     storage.secrets.clear();
     storage.options.insert("skip_signature".into(), "true".into());
-    holdfast_blocks::object::prove(&*open(&storage), BLOCK_BYTES).await.expect("the server wants no token");
+    holdfast_blocks::object::prove(&open(&storage), BLOCK_BYTES).await.expect("the server wants no token");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

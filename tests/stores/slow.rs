@@ -2,7 +2,7 @@
 //! only moves bytes, at its own pace.
 
 use bytes::Bytes;
-use holdfast_blocks::object::{self, ObjectError, ObjectStore};
+use holdfast_blocks::object::{self, ObjectError, Store};
 use holdfast_proto::pb;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -19,7 +19,7 @@ const BODY_BYTES: usize = 64 * STEP_BYTES;
 const PUT_BYTES: usize = 4 * BODY_BYTES;
 
 struct SlowStore {
-    store: Arc<dyn ObjectStore>,
+    store: Store,
     requests: Arc<AtomicUsize>,
 }
 

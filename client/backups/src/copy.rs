@@ -24,7 +24,7 @@ impl Backups {
             });
             let copy = move |key: String| async move {
                 let body = self.body(&key).await?;
-                segments::put(&*target.store, &key, body, stored.backup.block_size).await.map_err(store_error)
+                segments::put(&target.store, &key, body, stored.backup.block_size).await.map_err(store_error)
             };
             futures::stream::iter(keys).map(copy).buffered(REQUESTS_MAX).try_collect::<()>()
         };

@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use holdfast_blocks::object::{ObjectError, ObjectStore};
+use holdfast_blocks::object::{ObjectError, Store};
 use holdfast_proto::limits::BLOCK_BYTES_MIN;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,7 +41,7 @@ fn parse_manifest(body: &[u8]) -> Option<usize> {
     str::from_utf8(body.strip_prefix(MANIFEST.as_bytes())?).ok()?.parse().ok()
 }
 
-pub async fn put(store: &dyn ObjectStore, key: &str, body: Bytes, block_bytes: u32) -> Result<(), ObjectError> {
+pub async fn put(store: &Store, key: &str, body: Bytes, block_bytes: u32) -> Result<(), ObjectError> {
     let segment_bytes = block_bytes.max(BLOCK_BYTES_MIN) as usize;
     match store.put(key, body.clone()).await {
         Err(error) if error.is_too_large() && body.len() > segment_bytes => {}
@@ -59,7 +59,7 @@ pub async fn put(store: &dyn ObjectStore, key: &str, body: Bytes, block_bytes: u
     store.put(key, manifest(count).into()).await
 }
 
-pub async fn get(store: &dyn ObjectStore, key: &str) -> Result<Bytes, ObjectError> {
+pub async fn get(store: &Store, key: &str) -> Result<Bytes, ObjectError> {
     let body = store.get(key).await?;
     let Some(count) = parse_manifest(&body) else { return Ok(body) };
     let get_one = |number: usize| async move { store.get(&segment_key(key, number, count)).await };

@@ -30,7 +30,7 @@ use super::segments;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::codec::sums::crc32c;
-use holdfast_blocks::object::{self, ObjectError, ObjectStore};
+use holdfast_blocks::object::{self, ObjectError, Store};
 use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_proto::pb;
@@ -152,7 +152,7 @@ pub struct Sequence {
 /// All backups of one volume in one bucket.
 #[derive(Debug)]
 pub struct Backups {
-    pub store: Arc<dyn ObjectStore>,
+    pub store: Store,
     /// The keys that encrypt backups. Empty: backups are not encrypted.
     keys: Arc<KeyRing>,
     /// The manifests of the last listing, by key and size. They never change, so each is read once.
@@ -275,7 +275,7 @@ impl Backups {
         let part = format!("{name}_{:08x}", crc32c(&body));
         backup.bytes += body.len() as u64;
         let key = format!("{}/{part}", backup.name());
-        segments::put(&*self.store, &key, body, backup.block_size).await.map_err(store_error)?;
+        segments::put(&self.store, &key, body, backup.block_size).await.map_err(store_error)?;
         backup.parts.push(part);
         Ok(())
     }
@@ -338,7 +338,7 @@ impl Backups {
         let name = format!("{kind}{:012}-{:08}", at.time, at.number);
         let body = self.pack(&backup.name(), &name, frame)?;
         let key = format!("{}/{name}_{:08x}", backup.name(), crc32c(&body));
-        segments::put(&*self.store, &key, body, backup.block_size).await.map_err(store_error)
+        segments::put(&self.store, &key, body, backup.block_size).await.map_err(store_error)
     }
 
     pub async fn settings(&self, object: &Numbered) -> Result<pb::BackupSettings, ClientError> {
@@ -402,7 +402,7 @@ impl Backups {
 
     /// Reads such an object as it is stored, and verifies its checksum. That needs no key.
     pub async fn body(&self, key: &str) -> Result<Bytes, ClientError> {
-        let body = segments::get(&*self.store, key).await.map_err(store_error)?;
+        let body = segments::get(&self.store, key).await.map_err(store_error)?;
         if !key.ends_with(&format!("_{:08x}", crc32c(&body))) {
             if let Some(damaged) = &self.damaged {
                 damaged.add(key);

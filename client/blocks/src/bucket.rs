@@ -15,7 +15,7 @@ use crate::group::Group;
 use crate::keys::{BLOCKS_PREFIX, BlockName, volume_prefix};
 use crate::object::rates::Rates;
 use crate::object::rotation::Rotation;
-use crate::object::{self, Body, Extent, ObjectError, ObjectStore, Priority, aside, cut};
+use crate::object::{self, Body, Extent, ObjectError, Priority, Put, Store, aside, cut};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
@@ -34,7 +34,7 @@ const CONTESTED_MAX: usize = 1 << 16;
 /// Its clones are the same bucket.
 #[derive(Clone, Debug)]
 pub struct Bucket {
-    objects: Arc<dyn ObjectStore>,
+    objects: Store,
     /// None: each object is its block, whatever the id of its slice says.
     formats: Option<Formats>,
     /// None: the volume is not encrypted. Blocks can be listed and deleted without a key.
@@ -74,8 +74,8 @@ enum Kind {
 }
 
 /// A bucket that neither compresses nor encrypts.
-impl From<Arc<dyn ObjectStore>> for Bucket {
-    fn from(objects: Arc<dyn ObjectStore>) -> Bucket {
+impl From<Store> for Bucket {
+    fn from(objects: Store) -> Bucket {
         Bucket {
             objects,
             formats: None,
@@ -93,11 +93,7 @@ impl From<Arc<dyn ObjectStore>> for Bucket {
 }
 
 impl Bucket {
-    pub fn new(
-        objects: Arc<dyn ObjectStore>,
-        formats: Formats,
-        cipher: Result<Option<Arc<Cipher>>, KeyError>,
-    ) -> Bucket {
+    pub fn new(objects: Store, formats: Formats, cipher: Result<Option<Arc<Cipher>>, KeyError>) -> Bucket {
         Bucket { formats: Some(formats), cipher, ..objects.into() }
     }
 
@@ -128,12 +124,12 @@ impl Bucket {
     }
 
     /// Reads blocks from these objects first.
-    pub fn read_first(&mut self, objects: Arc<dyn ObjectStore>) {
+    pub fn read_first(&mut self, objects: Store) {
         self.replica = Some(Arc::new(Nearer::new(self.in_store(objects))));
     }
 
     /// The same blocks in another store.
-    pub fn in_store(&self, objects: Arc<dyn ObjectStore>) -> Bucket {
+    pub fn in_store(&self, objects: Store) -> Bucket {
         Bucket { formats: self.formats, cipher: self.cipher.clone(), ..objects.into() }
     }
 
@@ -149,13 +145,13 @@ impl Bucket {
         rotation.map_or(Duration::ZERO, |rotation| rotation.denial_wait())
     }
 
-    /// As `ObjectStore::read_time`, of the slower bucket that was read.
+    /// As `Store::read_time`, of the slower bucket that was read.
     pub(crate) fn read_time(&self, len: u64) -> Option<Duration> {
         self.objects.read_time(len).max(self.replica.as_ref().and_then(|replica| replica.bucket.read_time(len)))
     }
 
     /// All objects below the volume's prefix, as they are stored.
-    pub fn objects(&self) -> &Arc<dyn ObjectStore> {
+    pub fn objects(&self) -> &Store {
         &self.objects
     }
 
@@ -185,8 +181,8 @@ impl Bucket {
         // No slice has the counter 0. So the block is garbage, which `gc` finds if these keys may not delete.
         let name = BlockName { slice_id: holdfast_proto::slice_id::new(session, 0), index: 0, len: 1 };
         let body = || Body::from(Bytes::from_static(&[0]));
-        let replaces =
-            async { Ok::<_, ObjectError>(self.put_new(name, body()).await? && self.put_new(name, body()).await?) };
+        let is_stored = async || self.put_new(name, body()).await.map(|put| put == Put::Stored);
+        let replaces = async { Ok::<_, ObjectError>(is_stored().await? && is_stored().await?) };
         let keeps = match replaces.await {
             Ok(replaces) => !replaces,
             Err(error) if error.is_outage() || error.is_full() => return Err(error),
@@ -197,8 +193,8 @@ impl Bucket {
         Ok(keeps)
     }
 
-    /// As `ObjectStore::put_new`.
-    pub async fn put_new(&self, name: BlockName, body: Body) -> Result<bool, ObjectError> {
+    /// As `Store::put_new`.
+    pub async fn put_new(&self, name: BlockName, body: Body) -> Result<Put, ObjectError> {
         self.objects.put_new(&self.key(name), self.encode(name, body).await?).await
     }
 
@@ -305,7 +301,7 @@ impl Bucket {
         self.objects.delete(&self.key(name)).await
     }
 
-    /// As `ObjectStore::delete_all`.
+    /// As `Store::delete_all`.
     pub async fn delete_all(&self, names: &[BlockName]) -> Result<(), ObjectError> {
         self.objects.delete_all(&names.iter().map(|name| self.key(*name)).collect::<Vec<_>>()).await
     }
@@ -420,10 +416,10 @@ mod tests {
 
     const LEN: u32 = 300_000;
 
-    async fn inner(dir: &tempfile::TempDir) -> Arc<dyn ObjectStore> {
-        let local = LocalStore::new(dir.path().to_path_buf(), false);
+    async fn inner(dir: &tempfile::TempDir) -> Store {
+        let local = Store::without_retries(Arc::new(LocalStore::new(dir.path().to_path_buf(), false)));
         local.prepare().await.expect("prepares");
-        Arc::new(local)
+        local
     }
 
     async fn check(store: &Bucket, name: BlockName, whole: &[u8]) {

@@ -6,7 +6,7 @@ use crate::group::Shown;
 use crate::keys::BlockName;
 use crate::object::rates::Rates;
 use crate::object::source::Source;
-use crate::object::{Extent, ObjectError, ObjectStore, Priority};
+use crate::object::{Extent, ObjectError, Priority, Store};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
@@ -57,7 +57,7 @@ pub struct Imports {
     rates: Arc<Rates>,
     state: Mutex<State>,
     /// The proxy of a token. It is the source of all pieces, and their origins have its keys.
-    proxy: OnceLock<Arc<dyn ObjectStore>>,
+    proxy: OnceLock<Store>,
 }
 
 /// Opens a source as the cluster describes it.
@@ -83,7 +83,7 @@ impl Imports {
     }
 
     /// For the client of a token, whose pieces are masked (proto/src/mask.rs). Call it once, before the first read.
-    pub fn read_from_proxy(&self, proxy: Arc<dyn ObjectStore>) {
+    pub fn read_from_proxy(&self, proxy: Store) {
         self.proxy.get_or_init(|| proxy);
     }
 

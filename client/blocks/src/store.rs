@@ -10,7 +10,7 @@ use crate::group::{Group, Request, Verb};
 use crate::imports::Imports;
 use crate::keys::BlockName;
 use crate::object::rates::Flow;
-use crate::object::{Body, ObjectError, ObjectStore, Priority, cut};
+use crate::object::{Body, ObjectError, Priority, Store, cut};
 use crate::staging::disk::DiskStage;
 use crate::staging::memory::MemoryStage;
 use bytes::Bytes;
@@ -42,8 +42,8 @@ impl From<Bucket> for BlockStore {
     }
 }
 
-impl From<Arc<dyn ObjectStore>> for BlockStore {
-    fn from(objects: Arc<dyn ObjectStore>) -> BlockStore {
+impl From<Store> for BlockStore {
+    fn from(objects: Store) -> BlockStore {
         Bucket::from(objects).into()
     }
 }
@@ -148,7 +148,7 @@ impl BlockStore {
         }
     }
 
-    /// As `ObjectStore::delete_all`.
+    /// As `Store::delete_all`.
     pub async fn delete_all(&self, names: &[BlockName]) -> Result<(), ObjectError> {
         self.withdraw_all(names).await;
         self.bucket.delete_all(names).await
@@ -159,13 +159,13 @@ impl BlockStore {
         futures::future::join_all(names.iter().map(|name| self.withdraw(*name))).await;
     }
 
-    /// As `ObjectStore::read_time`, of the slowest among the bucket, the sources and the cache group.
+    /// As `Store::read_time`, of the slowest among the bucket, the sources and the cache group.
     pub fn read_time(&self, len: u64) -> Option<Duration> {
         let of_group = self.bucket.group.as_ref().and_then(|group| group.read_time());
         self.bucket.read_time(len).max(self.imports.read_time(len)).max(of_group)
     }
 
-    /// As `ObjectStore::is_uploading`.
+    /// As `Store::is_uploading`.
     pub fn is_uploading(&self) -> bool {
         self.bucket.objects().is_uploading()
     }
@@ -175,7 +175,7 @@ impl BlockStore {
         self.bucket.longest_block_wait()
     }
 
-    /// As `ObjectStore::stall`.
+    /// As `Store::stall`.
     pub fn stall(&self) -> Option<holdfast_common::wait::Wait> {
         self.bucket.objects().stall()
     }

@@ -3,7 +3,7 @@
 //! `cargo run -p holdfast-data --features testing --example data_bench -- [DIRECTORY] [MEBIBYTES] [sync|no_sync]`
 
 use bytes::Bytes;
-use holdfast_blocks::object::{LocalStore, ObjectStore};
+use holdfast_blocks::object::{LocalStore, Store};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::testing::{self, FileCalls, MemoryMeta};
@@ -22,15 +22,15 @@ async fn main() -> Result<(), ClientError> {
     let mebibytes: u64 = args.next().and_then(|text| text.parse().ok()).unwrap_or(1024);
     let sync = args.next().is_none_or(|text| text == "sync");
     let dir = parent.join(format!("holdfast-data-bench-{}", std::process::id()));
-    let store = LocalStore::new(dir.clone(), sync);
+    let store = Store::without_retries(Arc::new(LocalStore::new(dir.clone(), sync)));
     store.prepare().await.map_err(ClientError::store)?;
     println!("{mebibytes} MiB in {}, requests of 1 MiB, sync {sync}", dir.display());
-    let result = run(Arc::new(store), mebibytes).await;
+    let result = run(store, mebibytes).await;
     let _ = std::fs::remove_dir_all(&dir);
     result
 }
 
-async fn run(store: Arc<dyn ObjectStore>, mebibytes: u64) -> Result<(), ClientError> {
+async fn run(store: Store, mebibytes: u64) -> Result<(), ClientError> {
     let meta = Arc::new(MemoryMeta::new());
     let body = Bytes::from((0..REQUEST_BYTES).map(|n| ((n * 31) >> 3) as u8).collect::<Vec<u8>>());
     let config = DataConfig::default();

@@ -4,7 +4,7 @@
 use super::testing::{self, FileCalls, MemoryMeta};
 use super::{Data, DataConfig, OpenFile, Tuning};
 use holdfast_blocks::object::fault::FaultStore;
-use holdfast_blocks::object::{LocalStore, ObjectStore};
+use holdfast_blocks::object::{Backend, LocalStore};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_proto::limits::{BLOCK_BYTES_MIN, CHUNK_BYTES};
@@ -50,7 +50,7 @@ pub async fn fixture(config: DataConfig, tuning: Tuning) -> Fixture {
     local.prepare().await.expect("prepare");
     let meta = Arc::new(MemoryMeta::new());
     let fault = Arc::new(FaultStore::new(Arc::new(local)));
-    let data = testing::data(meta.clone(), fault.clone(), DataConfig { tuning, ..config });
+    let data = testing::data(meta.clone(), fault.store(), DataConfig { tuning, ..config });
     Fixture { meta, fault, data, _dir: dir }
 }
 
@@ -211,7 +211,7 @@ async fn run(seed: u64, steps: u32, faulty: bool) {
     fixture.fault.set(|faults| *faults = Default::default());
 
     // What another mount, with nothing cached, makes of it.
-    let other = testing::data(fixture.meta.clone(), fixture.fault.clone(), small());
+    let other = testing::data(fixture.meta.clone(), fixture.fault.store(), small());
     let file = other.open(&fixture.meta.attr(INO).expect("attr"));
     for from in [0, BEFORE_BORDER] {
         let got = other.read(&file, from, WINDOW as u32).await.expect("read").concat();

@@ -4,7 +4,6 @@ use crate::Tuning;
 use crate::model_test::{Fixture, fixture, small};
 use crate::testing::FileCalls;
 use futures::FutureExt;
-use holdfast_blocks::object::ObjectStore;
 use holdfast_common::Ino;
 use holdfast_proto::limits::BLOCK_BYTES_MIN;
 
@@ -25,7 +24,7 @@ async fn deleted_slice() -> Fixture {
 }
 
 async fn object_count(f: &Fixture) -> usize {
-    f.fault.list("").await.expect("lists").len()
+    f.fault.store().list("").await.expect("lists").len()
 }
 
 #[tokio::test]

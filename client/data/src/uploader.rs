@@ -206,12 +206,12 @@ impl Uploader {
         error
     }
 
-    /// As `ObjectStore::is_uploading`.
+    /// As `Store::is_uploading`.
     pub fn is_uploading(&self) -> bool {
         self.blocks.store.is_uploading()
     }
 
-    /// As `ObjectStore::stall`.
+    /// As `Store::stall`.
     pub fn stall(&self) -> Option<Wait> {
         self.blocks.store.stall()
     }

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use futures::stream;
 use holdfast_blocks::buffer::AlignedBuf;
 use holdfast_blocks::keys::block_len;
-use holdfast_blocks::object::{Attempt, Body, Cause, ObjectError, ObjectStore, pieces};
+use holdfast_blocks::object::{
+    Attempt, Backend, Body, Cause, NotDeleted, ObjectError, Page, PageToken, Put, PutMode, pieces,
+};
 use holdfast_meta::transport::channel::describe;
 use holdfast_meta::transport::proxy::{self, DialError};
 use holdfast_meta::{MetaApi, MetaClient};
@@ -132,22 +134,19 @@ async fn receive(connection: &Connection, request: pb::ReadBlockRequest) -> Resu
 }
 
 #[async_trait]
-impl ObjectStore for ProxyStore {
-    /// The proxy computes the checksums behind the block itself.
-    async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
+impl Backend for ProxyStore {
+    /// The proxy computes the checksums behind the block itself. In any mode, it refuses to replace other bytes.
+    async fn put(&self, key: &str, body: Body, _mode: PutMode) -> Result<Put, ObjectError> {
         let connection = self.connection().await?;
         let mut name = key.to_owned();
         let part = move |data| pb::BlockPart { key: std::mem::take(&mut name), data };
         let parts = stream::iter(pieces(vec![body.bytes], PART_BYTES, Attempt::current().progress.clone()).map(part));
         let put = connection.client.clone().put(parts).await;
-        put.map(drop).map_err(|status| self.error(&connection, key, &status))
+        put.map(|_| Put::Stored).map_err(|status| self.error(&connection, key, &status))
     }
 
-    async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
-        self.get_range(key, 0..block_len(key)).await
-    }
-
-    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
+    async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, ObjectError> {
+        let range = range.unwrap_or_else(|| 0..block_len(key));
         let connection = self.connection().await?;
         let session = self.meta()?.session();
         let request = pb::ReadBlockRequest { session, key: key.to_owned(), from: range.start, to: range.end };
@@ -159,11 +158,19 @@ impl ObjectStore for ProxyStore {
     }
 
     /// A block that no commit names is garbage, and left to `gc`.
-    async fn delete(&self, _key: &str) -> Result<(), ObjectError> {
-        Ok(())
+    async fn delete(&self, _keys: &[String]) -> Result<Option<NotDeleted>, ObjectError> {
+        Ok(None)
     }
 
-    async fn list(&self, _prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {
+    async fn list_page(&self, _folder: &str, _token: Option<&PageToken>) -> Result<Page, ObjectError> {
         unsupported("list objects")
+    }
+
+    async fn copy(&self, _from: &str, _to: &str) -> Result<(), ObjectError> {
+        unsupported("copy objects")
+    }
+
+    async fn prepare(&self) -> Result<(), ObjectError> {
+        unsupported("create a volume")
     }
 }

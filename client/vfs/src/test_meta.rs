@@ -3,7 +3,7 @@
 
 use crate::base::Base;
 use crate::{Access, FileHandle, KernelCache, KernelUse, LastByte, Owners, RequestContext, Vfs, VfsOptions};
-use holdfast_blocks::object::LocalStore;
+use holdfast_blocks::object::refusing;
 use holdfast_common::error::ClientError;
 use holdfast_common::{HasIno, Ino};
 use holdfast_data::{Data, DataConfig, testing};
@@ -150,7 +150,7 @@ pub fn file_attr(ino: Ino, size: u64, data_version: u64) -> pb::Attr {
 
 /// Has a store that no test of vfs writes to: written data is committed inline.
 fn data(meta: &Arc<FakeMeta>) -> Arc<Data<FakeMeta>> {
-    let store = Arc::new(LocalStore::new("/nonexistent".into(), false));
+    let store = refusing("the tests of vfs have no store".to_owned());
     testing::data(meta.clone(), store, DataConfig { inline_max: 4096, ..DataConfig::default() })
 }
 

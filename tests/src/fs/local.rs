@@ -2,9 +2,8 @@
 //! the client's data path and objects in memory it is a whole filesystem, fast enough for many seeds of the model test.
 
 use super::ops_fs::OpsFs;
-use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_blocks::object::{Body, ObjectError, ObjectStore};
+use holdfast_blocks::object::{MemoryStore, Store};
 use holdfast_common::error::ClientError;
 use holdfast_data::{DataConfig, testing};
 use holdfast_meta::{Answer, MetaApi, MutationContext};
@@ -15,8 +14,6 @@ use holdfast_rules::store::KvCommit;
 use holdfast_rules::store::mem_store::MemStore;
 use parking_lot::Mutex;
 use prost::Message;
-use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::sync::mpsc;
@@ -27,7 +24,7 @@ pub fn fresh_fs() -> OpsFs<LocalMeta> {
     let config = DataConfig { cache_bytes_max: 64 << 20, ..DataConfig::default() };
     // The data path spawns its tasks on the runtime that makes it.
     let _inside = crate::admin::runtime().enter();
-    let data = testing::data(meta.clone(), Arc::new(MemObjects::default()), config);
+    let data = testing::data(meta.clone(), Store::without_retries(Arc::new(MemoryStore::default())), config);
     OpsFs::new(meta, data)
 }
 
@@ -156,42 +153,5 @@ impl MetaApi for LocalMeta {
 
     fn take_pushes(&self) -> Option<mpsc::UnboundedReceiver<pb::Push>> {
         None
-    }
-}
-
-/// An object store in memory.
-#[derive(Debug, Default)]
-pub struct MemObjects(Mutex<BTreeMap<String, Bytes>>);
-
-#[async_trait]
-impl ObjectStore for MemObjects {
-    async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
-        self.0.lock().insert(key.to_string(), [body.bytes, body.tail].concat().into());
-        Ok(())
-    }
-
-    async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
-        self.0.lock().get(key).cloned().ok_or_else(|| ObjectError::NotFound(key.to_string()))
-    }
-
-    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
-        let whole = self.get(key).await?;
-        let end = usize::try_from(range.end).unwrap_or(usize::MAX).min(whole.len());
-        Ok(whole.slice((range.start as usize).min(end)..end))
-    }
-
-    async fn head(&self, key: &str) -> Result<u64, ObjectError> {
-        self.get(key).await.map(|body| body.len() as u64)
-    }
-
-    async fn delete(&self, key: &str) -> Result<(), ObjectError> {
-        self.0.lock().remove(key);
-        Ok(())
-    }
-
-    async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {
-        let objects = self.0.lock();
-        let below = objects.iter().filter(|(key, _)| key.starts_with(prefix));
-        Ok(below.map(|(key, body)| (key.clone(), body.len() as u64)).collect())
     }
 }

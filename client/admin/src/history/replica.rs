@@ -178,7 +178,7 @@ async fn refuse_taken(
         return Err(taken());
     }
     let refuse_any = async |page: Vec<_>| page.is_empty().then_some(()).ok_or_else(taken);
-    pages::each((there, &**bucket_of(there)?.objects()), BLOCKS_PREFIX, refuse_any).await
+    pages::each(bucket_of(there)?.objects(), BLOCKS_PREFIX, refuse_any).await
 }
 
 async fn set(meta: &MetaClient, replica: pb::Replica, replaces: u64) -> Result<(), ClientError> {

@@ -95,7 +95,7 @@ async fn refuse_used_prefix(meta: &MetaClient, settings: &pb::VolumeSettings) ->
         return Err(used());
     }
     let refuse_any = async |page: Vec<_>| page.is_empty().then_some(()).ok_or_else(used);
-    pages::each((settings, &**bucket_of(settings)?.objects()), BLOCKS_PREFIX, refuse_any).await
+    pages::each(bucket_of(settings)?.objects(), BLOCKS_PREFIX, refuse_any).await
 }
 
 pub(crate) fn new_settings(

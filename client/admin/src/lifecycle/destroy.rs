@@ -14,6 +14,7 @@ use crate::{Operator, upkeep};
 use bytes::Bytes;
 use holdfast_backups::store::{BACKUPS_PREFIX, Backup, History};
 use holdfast_blocks::keys;
+use holdfast_blocks::object::Object;
 use holdfast_blocks::{Bucket, Listed};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::findings::volume::has_upkeep;
@@ -164,7 +165,7 @@ impl Destruction {
             return Ok(Destroyed { url, prefix, deleted: None, kept: 0 });
         };
         let delete = async {
-            let (deleted, listed) = delete_objects(&settings, &bucket, own, deleting, operator).await?;
+            let (deleted, listed) = delete_objects(&bucket, own, deleting, operator).await?;
             let is_heir = deleting.first_own_session.is_some();
             if is_heir && deleted > 0 {
                 delete_own_backups(&meta, &settings, deleting).await?;
@@ -303,20 +304,20 @@ pub async fn delete_remains(config: MetaConfig, name: &str, operator: &dyn Opera
 
 /// Returns how many objects were deleted, and how many there were.
 async fn delete_objects(
-    settings: &pb::VolumeSettings,
     bucket: &Bucket,
     own: Option<Own>,
     permit: &Permit,
     operator: &dyn Operator,
 ) -> Result<(u64, u64), ClientError> {
-    let store = &**bucket.objects();
+    let store = bucket.objects();
     let is_due = |key: &String| match &own {
         None => OF_VOLUMES.iter().any(|begin| key.starts_with(begin)),
         Some(own) => own.inherited_before == 0 && *key == owners::record_key(own.authors.owns.first_session),
     };
     let (mut deletion, mut blocks, mut listed) = (Deletion::new(store, permit, operator), Spill::default(), 0);
-    let take = async |page: Vec<(String, u64)>| {
-        for (key, size) in page.into_iter().filter(|(key, _)| !is_claim(key) && reservations::parse(key).is_none()) {
+    let take = async |page: Vec<Object>| {
+        let is_data = |object: &Object| !is_claim(&object.key) && reservations::parse(&object.key).is_none();
+        for Object { key, size, .. } in page.into_iter().filter(is_data) {
             listed += 1;
             let due = match bucket.recognise(key, size) {
                 Listed::Block(name, _) if own.is_none() => Some(bucket.key(name)),
@@ -327,7 +328,7 @@ async fn delete_objects(
         }
         Ok(())
     };
-    pages::each((settings, store), "", take).await?;
+    pages::each(store, "", take).await?;
     if let Some(mut own) = own {
         let mut blocks = blocks.sorted()?;
         while let Some(StoredBlock { name, .. }) = blocks.next().await? {

@@ -51,7 +51,7 @@ impl<'a> Inspection<'a> {
 
     /// As `listing::list`.
     pub(crate) async fn list(&self, see: impl FnMut(&Listed)) -> Result<Spill<StoredBlock>, ClientError> {
-        listing::list(&self.settings, &self.bucket, self.operator, see).await
+        listing::list(&self.bucket, self.operator, see).await
     }
 
     /// Visits all slices, with their files, page by page. The operator sees their count.

@@ -21,7 +21,7 @@ use crate::codec::sums;
 use crate::error::{BlockError, Flaw};
 use crate::keys::BlockName;
 use crate::object::rates::Flow;
-use crate::object::{Body, ObjectError, Priority};
+use crate::object::{Body, ObjectError, Priority, Put};
 use bytes::Bytes;
 use holdfast_proto::bugs::{self, Bug};
 use std::time::Duration;
@@ -62,7 +62,7 @@ impl Bucket {
         }
         let block = body.bytes.clone();
         let object = self.encode(name, body).await?;
-        if self.objects.put_block(&self.key(name), object.clone(), flow).await? {
+        if self.objects.put_block(&self.key(name), object.clone(), flow).await? == Put::Stored {
             return Ok(());
         }
         Box::pin(self.put_contested(name, &block, object, flow)).await
@@ -99,7 +99,7 @@ impl Bucket {
                     return self.objects.put_body(&key, object).await;
                 }
                 Found::Foreign(_) if is_confirmed => return Err(taken(name)),
-                Found::Missing if self.objects.put_block(&key, object.clone(), flow).await? => {
+                Found::Missing if self.objects.put_block(&key, object.clone(), flow).await? == Put::Stored => {
                     note(Owner::This);
                     return Ok(());
                 }

@@ -1,14 +1,12 @@
 //! The two folders that a typed bucket URL can mean (spelling.rs), and which of them has a volume's objects.
 
-use super::ObjectError;
-use super::backend::kinds;
-use super::http::endpoint::Endpoint;
-use super::open::settings_of;
+use super::open::open;
 use super::settings::bucket_url;
 use super::spelling::{self, MARK};
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use object_store::path::Path;
+use std::sync::Arc;
 use url::Url;
 
 /// One storage in both spellings.
@@ -78,29 +76,16 @@ pub async fn has_objects_in_any_spelling(storage: &pb::Storage, prefix: &str) ->
 
 /// Lists a bucket only up to its first object.
 async fn has_objects(storage: &pb::Storage, prefix: &str) -> Result<bool, ClientError> {
-    let (settings, _) = settings_of(storage)?;
-    let opened = kinds::open(&settings)?;
-    let below = spelling::key_prefix(&storage.url, &opened.path, prefix);
-    let has_some = if opened.endpoint.has_pages() {
-        has_keys(&opened.endpoint, &below).await
-    } else {
-        opened.into_store(&settings, prefix).list("").await.map(|objects| !objects.is_empty())
-    };
-    match has_some {
-        // A policy may allow only one of the folders. Wrong credentials fail the command's next request.
-        Err(failure) if !failure.is_retryable() => Ok(false),
-        has_some => Ok(has_some?),
+    let store = open(storage, prefix, Arc::default())?;
+    let mut pages = store.pages("");
+    loop {
+        match pages.page().await {
+            // A page may be empty although more follow.
+            Ok(Some(objects)) if objects.is_empty() => {}
+            Ok(page) => return Ok(page.is_some()),
+            // A policy may allow only one of the folders. Wrong credentials fail the command's next request.
+            Err(failure) if !failure.is_retryable() => return Ok(false),
+            Err(failure) => return Err(failure.into()),
+        }
     }
-}
-
-/// A page may be empty although more follow.
-async fn has_keys(endpoint: &Endpoint, folder: &Path) -> Result<bool, ObjectError> {
-    let prefix = spelling::with_slash(folder);
-    let mut page = endpoint.list_page(&prefix, None).await?;
-    while page.entries.is_empty()
-        && let Some(token) = page.next.take()
-    {
-        page = endpoint.list_page(&prefix, Some(&token)).await?;
-    }
-    Ok(!page.entries.is_empty())
 }

@@ -27,11 +27,10 @@ use super::http::habits::Habits;
 use super::http::wire::Connector;
 use super::policy::rates::Rates;
 use super::policy::refusals::Refusals;
-use super::policy::verify::VerifyStore;
-use super::retry::{RetryPolicy, RetryStore};
 use super::rotation::Rotation;
 use super::settings::{ATOMIC_PUTS, BucketUrl, Settings, bucket_url};
-use super::{LocalStore, ObjectStore};
+use super::store::Server;
+use super::{LocalStore, Policy, RetryPolicy, Store};
 use crate::codec::formats;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
@@ -40,14 +39,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use url::Url;
 
-/// Default of `requests_max`, the number of requests in flight to one store.
-const REQUESTS_MAX: usize = 64;
-
 /// Opens the plain objects below `prefix`, without any request. `Bucket` reads and writes blocks there.
 ///
 /// # Errors
 /// `Usage`, if a setting is wrong. The message says how to write it.
-pub fn open(storage: &pb::Storage, prefix: &str, rates: Arc<Rates>) -> Result<Arc<dyn ObjectStore>, ClientError> {
+pub fn open(storage: &pb::Storage, prefix: &str, rates: Arc<Rates>) -> Result<Store, ClientError> {
     open_rotating(storage, prefix, rates, None)
 }
 
@@ -60,7 +56,7 @@ pub fn open_rotating(
     prefix: &str,
     rates: Arc<Rates>,
     rotation: Option<&Arc<Rotation>>,
-) -> Result<Arc<dyn ObjectStore>, ClientError> {
+) -> Result<Store, ClientError> {
     open_watched(storage, prefix, rates, rotation, Refusals::doubted()).map(|(store, _)| store)
 }
 
@@ -71,31 +67,33 @@ pub(super) fn open_watched(
     rates: Arc<Rates>,
     rotation: Option<&Arc<Rotation>>,
     refusals: Refusals,
-) -> Result<(Arc<dyn ObjectStore>, Arc<Habits>), ClientError> {
+) -> Result<(Store, Arc<Habits>), ClientError> {
     let (mut settings, requests_max) = settings_of(storage)?;
     settings.connector.refusals = Arc::new(refusals);
-    let backend: Arc<dyn ObjectStore> = match storage.kind.as_str() {
-        "file" => Arc::new(LocalStore::new(directory(&storage.url)?.join(prefix), !settings.flag("no_sync")?)),
-        _ => kinds::open(&settings)?.into_store(&settings, prefix),
+    let is_webdav = storage.kind == "webdav";
+    let policy = Policy {
+        retries: Some(settings.connector.policy),
+        requests_max,
+        rates,
+        // WebDAV servers may report success for an object that they do not have.
+        verifies_puts: settings.flag_or(formats::verify_name(storage), is_webdav)?,
+        ..Policy::default()
     };
-    let backend = match rotation.filter(|_| storage.kind != "file") {
-        Some(rotation) => rotation.wrap(backend, &settings, prefix),
-        None => backend,
-    };
-    // WebDAV servers may report success for an object that they do not have.
-    let backend = match settings.flag_or(formats::verify_name(storage), storage.kind == "webdav")? {
-        true => Arc::new(VerifyStore::new(backend)),
-        false => backend,
-    };
-    let store = RetryStore::new(backend, settings.connector.policy, requests_max).with_rates(rates);
+    if storage.kind == "file" {
+        let backend = LocalStore::new(directory(&storage.url)?.join(prefix), !settings.flag("no_sync")?);
+        return Ok((Store::new(Arc::new(backend), policy), Arc::default()));
+    }
+    let opened = kinds::open(&settings)?;
     // Some WebDAV servers write into the file itself. There the slower of two puts would cut a stored object short.
-    let has_atomic_puts = storage.kind != "webdav" || settings.flag(ATOMIC_PUTS)?;
+    let has_atomic_puts = !is_webdav || settings.flag(ATOMIC_PUTS)?;
+    let policy = Policy { batch_max: opened.batch_max(), has_atomic_puts, ..policy };
+    let backend = opened.into_backend(&settings, prefix);
+    if let Some(rotation) = rotation {
+        rotation.attach(backend.clone(), &settings, prefix);
+    }
     let Connector { habits, refusals, .. } = settings.connector;
-    let store = match storage.kind.as_str() {
-        "file" => store,
-        _ => store.of_server(habits.clone(), refusals, has_atomic_puts),
-    };
-    Ok((Arc::new(store), habits))
+    let server = Server { habits: habits.clone(), refusals, rotation: rotation.cloned() };
+    Ok((Store::of_server(backend, policy, server), habits))
 }
 
 /// The settings with their retries, and the number of requests in flight.
@@ -116,7 +114,7 @@ pub(super) fn settings_of(storage: &pb::Storage) -> Result<(Settings<'_>, usize)
         ..RetryPolicy::default()
     };
     settings.connector.policy = policy;
-    let requests_max = settings.number("requests_max", REQUESTS_MAX as u64)? as usize;
+    let requests_max = settings.number("requests_max", Policy::default().requests_max as u64)? as usize;
     Ok((settings, requests_max))
 }
 

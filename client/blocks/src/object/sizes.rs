@@ -1,4 +1,4 @@
-//! Pure: the largest object that is read into memory, from any kind of store.
+//! Pure: the largest object that is read into memory, from any kind of store, and the weight of a listing.
 
 use super::BLOCKS_FOLDER;
 
@@ -10,3 +10,6 @@ pub const OTHER_OBJECT_BYTES_MAX: u64 = 256 << 20;
 pub fn bytes_max(key: &str) -> u64 {
     if key.starts_with(BLOCKS_FOLDER) { BLOCK_OBJECT_BYTES_MAX } else { OTHER_OBJECT_BYTES_MAX }
 }
+
+/// A page of a listing gets as much time as this many bytes, because the server may have to collect it.
+pub const PAGE_BYTES: u64 = 8 << 20;

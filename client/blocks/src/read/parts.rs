@@ -258,7 +258,7 @@ mod tests {
     use crate::cache::memory::MemCache;
     use crate::codec::sums;
     use crate::object::fault::FaultStore;
-    use crate::object::{LocalStore, ObjectStore};
+    use crate::object::{Backend, LocalStore};
 
     const LEN: u32 = (4 << 20) - 5;
 
@@ -271,7 +271,7 @@ mod tests {
     }
 
     fn parts_of(store: &Arc<FaultStore>) -> Parts {
-        Parts::new(Arc::new(Blocks::new(store.clone() as Arc<dyn ObjectStore>, Box::new(MemCache::new(64 << 20)))))
+        Parts::new(Arc::new(Blocks::new(store.store(), Box::new(MemCache::new(64 << 20)))))
     }
 
     /// A block in a store, and nothing in the cache.
@@ -284,7 +284,7 @@ mod tests {
         let (body, crc32c) = sums::seal(bytes.clone());
         let body = if with_sums { body } else { bytes.clone().into() };
         let block = Block { id: BlockId { slice_id: 5 << 32, index: 3 }, len: LEN, crc32c: Some(crc32c) };
-        store.put_body(&block.name().key(), body).await.expect("put");
+        store.store().put_body(&block.name().key(), body).await.expect("put");
         Setup { parts: parts_of(&store), store, bytes, block, dir }
     }
 

@@ -320,7 +320,7 @@ mod tests {
     use crate::BlockStore;
     use crate::object::Priority;
     use crate::object::fault::FaultStore;
-    use crate::object::{LocalStore, ObjectStore};
+    use crate::object::{LocalStore, Store};
 
     const A: BlockName = BlockName { slice_id: 1 << 32, index: 0, len: 3 };
     const B: BlockName = BlockName { index: 1, ..A };
@@ -329,7 +329,7 @@ mod tests {
         Bytes::from_static(b"abc").into()
     }
 
-    fn staged(objects: Arc<dyn ObjectStore>, uploads: &Uploads) -> BlockStore {
+    fn staged(objects: Store, uploads: &Uploads) -> BlockStore {
         let memory_stage =
             Some(MemoryStage::new(objects.clone().into(), Arc::default(), uploads.clone(), 4, Notes::default()));
         BlockStore { memory_stage, ..objects.into() }
@@ -338,9 +338,9 @@ mod tests {
     async fn stage(name: &str) -> (BlockStore, Arc<FaultStore>, Uploads) {
         let dir = std::env::temp_dir().join(format!("holdfast-stage-{name}-{}", std::process::id()));
         let store = Arc::new(FaultStore::new(Arc::new(LocalStore::new(dir, false))));
-        store.prepare().await.expect("makes its directory");
+        store.store().prepare().await.expect("makes its directory");
         let uploads = Uploads::default();
-        (staged(store.clone(), &uploads), store, uploads)
+        (staged(store.store(), &uploads), store, uploads)
     }
 
     #[tokio::test]
@@ -353,7 +353,7 @@ mod tests {
         assert_eq!(stage.get(A, Priority::Demand).await.as_deref(), Ok(&b"abc"[..]));
         assert_eq!(stage.get_range(A, 1..9, Priority::Demand).await.as_deref(), Ok(&b"bc"[..]));
         uploads.reached(begun).await;
-        assert_eq!(store.get(&A.key()).await.as_deref(), Ok(&b"abc"[..]));
+        assert_eq!(store.store().get(&A.key()).await.as_deref(), Ok(&b"abc"[..]));
         stage.delete(A).await.expect("deletes");
         assert!(stage.get(A, Priority::Demand).await.is_err());
     }
@@ -377,7 +377,7 @@ mod tests {
         tokio::time::sleep(UPLOAD_MAX).await;
         let begun = uploads.begun();
         stage.put(B, body(), Some(false), None).await.expect("stores it");
-        assert_eq!((uploads.begun(), store.get(&B.key()).await.as_deref()), (begun, Ok(&b"abc"[..])));
+        assert_eq!((uploads.begun(), store.store().get(&B.key()).await.as_deref()), (begun, Ok(&b"abc"[..])));
         stage.delete(A).await.expect("waits for its upload");
         assert_eq!(uploads.stored(), begun);
     }

@@ -8,7 +8,7 @@ pub use memory_meta::MemoryMeta;
 use crate::writers::UNKNOWN;
 use crate::{Data, DataConfig, OpenFile, Unsaved, WrittenBy};
 use bytes::Bytes;
-use holdfast_blocks::object::ObjectStore;
+use holdfast_blocks::object::Store;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 const BY: WrittenBy = WrittenBy::Call { kill_priv: false, process: UNKNOWN, rest: crate::Rest::None };
 
 /// The data path on plain objects: without a cache on disk, a stage or a format.
-pub fn data<M: MetaApi>(meta: Arc<M>, objects: Arc<dyn ObjectStore>, config: DataConfig) -> Arc<Data<M>> {
+pub fn data<M: MetaApi>(meta: Arc<M>, objects: Store, config: DataConfig) -> Arc<Data<M>> {
     Data::new(meta, objects.into(), config)
 }
 

@@ -10,7 +10,7 @@ use futures::stream;
 use holdfast_blocks::buffer::AlignedBuf;
 use holdfast_blocks::codec::sums;
 use holdfast_blocks::keys::BlockName;
-use holdfast_blocks::object::{ObjectError, Priority};
+use holdfast_blocks::object::{ObjectError, Priority, Put};
 use holdfast_blocks::{BlockError, Flaw};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
@@ -208,8 +208,8 @@ impl Blocks {
         }
         let (body, crc32c) = sums::seal(block.clone());
         match self.proxy.bucket.put_new(name, body).await {
-            Ok(true) => {}
-            Ok(false) => match stored(&self.proxy, name).await? {
+            Ok(Put::Stored) => {}
+            Ok(Put::Exists) => match stored(&self.proxy, name).await? {
                 Some(old) if old == block => {}
                 Some(_) => return Err(refuse_put(Status::already_exists("the block exists, with other bytes"))),
                 None => return Err(Status::unavailable("another put of this block is under way")),

@@ -2,7 +2,6 @@
 
 use crate::dice;
 use bytes::Bytes;
-use holdfast_blocks::object::{Body, ObjectError, ObjectStore};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::{Answer, MetaApi, MutationContext, NameCache};
@@ -16,7 +15,6 @@ use holdfast_rules::store::{KvCommit, read};
 use parking_lot::Mutex;
 use prost::Message;
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
@@ -291,40 +289,5 @@ impl MetaApi for Session {
 
     fn take_pushes(&self) -> Option<mpsc::UnboundedReceiver<pb::Push>> {
         self.pushes.lock().take()
-    }
-}
-
-/// Some of its reads take longer than any timer of a mount.
-#[derive(Debug, Default)]
-pub struct SlowStore(Mutex<BTreeMap<String, Bytes>>);
-
-#[async_trait::async_trait]
-impl ObjectStore for SlowStore {
-    async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
-        dice::pause().await;
-        self.0.lock().insert(key.into(), [body.bytes, body.tail].concat().into());
-        Ok(())
-    }
-
-    async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
-        dice::sleep(if dice::one_in(12) { 400 } else { 3 }).await;
-        self.0.lock().get(key).cloned().ok_or_else(|| ObjectError::NotFound(key.into()))
-    }
-
-    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
-        self.get(key).await.map(|whole| whole.slice(range.start as usize..whole.len().min(range.end as usize)))
-    }
-
-    async fn head(&self, key: &str) -> Result<u64, ObjectError> {
-        Ok(self.get(key).await?.len() as u64)
-    }
-
-    async fn delete(&self, key: &str) -> Result<(), ObjectError> {
-        self.0.lock().remove(key);
-        Ok(())
-    }
-
-    async fn list(&self, _: &str) -> Result<Vec<(String, u64)>, ObjectError> {
-        panic!("a mount lists no objects")
     }
 }

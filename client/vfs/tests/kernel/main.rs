@@ -24,9 +24,10 @@ mod os;
 mod programs;
 mod server;
 mod shapes;
+mod store;
 
 use calls::{File, Lock};
-use cluster::{Cluster, Pace, Session, SlowStore};
+use cluster::{Cluster, Pace, Session};
 use dice::{below, one_in, pick};
 use futures::future::LocalBoxFuture;
 use holdfast_common::HasIno;
@@ -40,6 +41,7 @@ use server::{NAME, Server, Setup, Thread};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+use store::Uplink;
 use tokio::task::JoinSet;
 
 /// Of the simulated clock. A run takes a few seconds.
@@ -67,7 +69,7 @@ async fn start_machines(count: usize) -> Vec<Arc<Inode>> {
 
 /// Each machine draws one of the kernels, and one of the paces.
 async fn start_machines_with(count: usize, kernels: &[Linux], paces: &[Pace]) -> Vec<Arc<Inode>> {
-    let (inline_max, store) = (pick(&[0, 4096]), Arc::new(SlowStore::default()));
+    let (inline_max, store) = (pick(&[0, 4096]), Arc::new(Uplink::quick(Arc::default())));
     let cluster = Cluster::start(inline_max);
     let create = pb::CreateOp { parent: ROOT_INO, name: NAME, mode: 0o644, ..Default::default() };
     let created = Session::open(&cluster).mutate(&own_creds(), create).await.expect("creates");

@@ -1,15 +1,16 @@
 //! A mount's server as the kernel sees it: requests about one file, answered by the real `Vfs` and `Data`. Offsets and
 //! sizes count cells. A cell is a quarter of a page, and holds one number.
 
-use crate::cluster::{Session, SlowStore};
+use crate::cluster::Session;
 use crate::dice;
 use crate::inode::Inode;
 use crate::notifier::Notifier;
+use crate::store::Uplink;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_data::{DataConfig, testing};
+use holdfast_data::{Data, DataConfig};
 use holdfast_meta::{MetaApi, NameCache};
 use holdfast_notes::{Found, Note, Notes, kinds};
 use holdfast_proto::{FsErrno, pb};
@@ -73,7 +74,7 @@ impl Attr {
 /// The settings of a mount.
 #[derive(Clone)]
 pub struct Setup {
-    pub store: Arc<SlowStore>,
+    pub store: Arc<Uplink>,
     pub inline_max: u32,
     pub leases: bool,
 }
@@ -98,7 +99,7 @@ impl Server {
     /// `found` and `parcel`: what the last server has left.
     pub fn start(&self, inode: &Arc<Inode>, meta: Arc<Session>, found: &Found, parcel: Option<&Found>) {
         let Setup { store, inline_max, leases } = self.setup.clone();
-        let data = testing::data(meta.clone(), store, DataConfig { inline_max, ..DataConfig::default() });
+        let data = Data::new(meta.clone(), store.blocks(), DataConfig { inline_max, ..DataConfig::default() });
         let mut options = VfsOptions::default();
         options.leases = leases;
         let vfs = Vfs::new(meta.clone(), data, options);

@@ -6,7 +6,7 @@ use super::pins::Pins;
 use super::reservations;
 use bytes::Bytes;
 use holdfast_blocks::keys::volume_prefix;
-use holdfast_blocks::object::{self, Cause, ObjectError, ObjectStore};
+use holdfast_blocks::object::{self, Cause, ObjectError, Store};
 use holdfast_common::error::ClientError;
 use holdfast_data::Data;
 use holdfast_meta::MetaClient;
@@ -37,7 +37,7 @@ pub fn is_about_copy(doubt: &str) -> bool {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Claims {
-    store: Arc<dyn ObjectStore>,
+    store: Store,
     directory: String,
     own: Party,
     /// The highest generation comes first.
@@ -54,11 +54,7 @@ impl Claims {
         Claims::read(object::open(&storage, &volume_prefix(settings), Arc::default())?, meta, settings).await
     }
 
-    async fn read(
-        store: Arc<dyn ObjectStore>,
-        meta: &MetaClient,
-        settings: &pb::VolumeSettings,
-    ) -> Result<Claims, ClientError> {
+    async fn read(store: Store, meta: &MetaClient, settings: &pb::VolumeSettings) -> Result<Claims, ClientError> {
         let own = Party { cluster: meta.cluster_id(), uuid: hex::encode(&settings.uuid) };
         let mut claims = Claims { store, directory: claims::directory(settings), own, entries: Vec::new() };
         claims.list().await?;
@@ -166,7 +162,7 @@ impl Claims {
     /// # Errors
     /// The store does not answer.
     pub async fn clear(&self, _: &Permit) -> Result<(), ClientError> {
-        reservations::remove_all(&*self.store).await?;
+        reservations::remove_all(&self.store).await?;
         self.remove(|_| true).await
     }
 }
@@ -187,13 +183,13 @@ pub struct Guard {
     volume: String,
     uuid: Bytes,
     /// Has the volume's prefix.
-    store: Arc<dyn ObjectStore>,
+    store: Store,
     /// The last answer of `permit`, and when its check began.
     last: Mutex<Option<(Instant, Result<Permit, ClientError>)>>,
 }
 
 impl Guard {
-    pub fn new(meta: Arc<MetaClient>, settings: &pb::VolumeSettings, store: Arc<dyn ObjectStore>) -> Guard {
+    pub fn new(meta: Arc<MetaClient>, settings: &pb::VolumeSettings, store: Store) -> Guard {
         Guard { meta, volume: settings.name.clone(), uuid: settings.uuid.clone(), store, last: Mutex::default() }
     }
 

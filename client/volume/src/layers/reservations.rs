@@ -5,7 +5,7 @@
 
 use super::claims::DIRECTORY;
 use bytes::Bytes;
-use holdfast_blocks::object::ObjectStore;
+use holdfast_blocks::object::Store;
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_proto::ownership::SESSIONS_SKIPPED;
@@ -32,17 +32,17 @@ fn key(first_session: u64) -> String {
 ///
 /// # Errors
 /// The store does not answer.
-pub async fn list(store: &dyn ObjectStore) -> Result<Vec<u64>, ClientError> {
+pub async fn list(store: &Store) -> Result<Vec<u64>, ClientError> {
     Ok(store.list(DIRECTORY).await?.iter().filter_map(|(key, _)| parse(key)).collect())
 }
 
 /// # Errors
 /// The store refuses it.
-pub async fn add(store: &dyn ObjectStore, first_session: u64) -> Result<(), ClientError> {
+pub async fn add(store: &Store, first_session: u64) -> Result<(), ClientError> {
     Ok(store.put(&key(first_session), Bytes::from_static(TEXT)).await?)
 }
 
-pub(super) async fn remove_all(store: &dyn ObjectStore) -> Result<(), ClientError> {
+pub(super) async fn remove_all(store: &Store) -> Result<(), ClientError> {
     for first_session in list(store).await? {
         store.delete(&key(first_session)).await?;
     }

@@ -2,9 +2,8 @@
 
 use crate::error::Error;
 use holdfast_blocks::BlockStore;
-use holdfast_blocks::object::ObjectStore;
 use holdfast_blocks::object::rates::Rates;
-use holdfast_blocks::object::retry::{RetryPolicy, RetryStore};
+use holdfast_blocks::object::{Policy, Store};
 use holdfast_common::error::ClientError;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::limits::TOKEN_SESSIONS_MAX;
@@ -15,15 +14,13 @@ use holdfast_vfs::writer::Closing;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-const REQUESTS_MAX: usize = 64;
 /// Unsaved data has so many seconds to reach the cluster. A short-lived token gets a quarter of its life.
 const MARGIN_S: i64 = 10;
 /// The expiry may be changed at any time.
 const ASK_EVERY_S: i64 = 10;
 
 pub fn blocks(meta: &Arc<MetaClient>, rates: Arc<Rates>) -> BlockStore {
-    let retried = RetryStore::new(Arc::new(ProxyStore::new(meta)), RetryPolicy::default(), REQUESTS_MAX);
-    let objects: Arc<dyn ObjectStore> = Arc::new(retried.with_rates(rates));
+    let objects = Store::new(Arc::new(ProxyStore::new(meta)), Policy { rates, ..Policy::default() });
     let blocks = BlockStore::from(objects.clone());
     blocks.imports.read_from_proxy(objects);
     blocks

@@ -117,7 +117,7 @@ pub(crate) async fn check_all(
     scope: Scope<'_>,
     report: &mut Report,
 ) -> Result<(), ClientError> {
-    read_rules(volume.bucket.objects().as_ref(), &volume.settings.name).await;
+    read_rules(volume.bucket.objects(), &volume.settings.name).await;
     let found = waiting::check(&volume.upkeep, volume.operator).await?;
     (report.index, report.left_count, report.left) = (found.index, found.count, found.findings);
     check_objects(volume, scope, report).await

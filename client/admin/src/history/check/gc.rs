@@ -166,7 +166,7 @@ pub async fn collect(volume: &Inspection<'_>, delete: bool) -> Result<Report, Cl
     }
     let (for_backups, mut report) = (sessions_of_backups(volume).await?, Report::default());
     let see = |object: &Listed, true_size| count(&mut report, object, true_size);
-    let blocks = list_with_true_sizes(&volume.settings, &volume.bucket, volume.operator, see).await?;
+    let blocks = list_with_true_sizes(&volume.bucket, volume.operator, see).await?;
     report.foreign.sort();
     let mut garbage = garbage(volume, blocks, &mut report).await?.sorted()?;
     let mut unneeded = Spill::default();

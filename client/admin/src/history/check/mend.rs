@@ -2,11 +2,10 @@
 
 use super::unreadable::store_answers;
 use holdfast_blocks::keys::BlockName;
-use holdfast_blocks::object::ObjectStore;
+use holdfast_blocks::object::Store;
 use holdfast_blocks::{BlockError, Bucket};
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
-use std::sync::Arc;
 use tokio::sync::Mutex;
 
 /// Objects that a report names.
@@ -19,7 +18,7 @@ pub struct Holder {
     pub name: String,
     pub bucket: Bucket,
     /// Takes the writes.
-    pub store: Arc<dyn ObjectStore>,
+    pub store: Store,
 }
 
 pub struct Mender {

@@ -65,7 +65,7 @@ impl<'a> Replicas<'a> {
                 volume.operator.remark(&format!("note: {} is not checked, because it has no state yet", holder.name));
                 continue;
             };
-            let listed = list(&settings_in(&volume.settings, replica), &holder.bucket, volume.operator, |_| ()).await?;
+            let listed = list(&holder.bucket, volume.operator, |_| ()).await?;
             let mender = Mender::new(holder, &self.holders);
             let scope = Scope { replica: Some(&holder.bucket), mender: repair.then_some(&mender), ..scope };
             let mut check = ObjectCheck::new(volume, Listing::new(listed)?, scope);
@@ -102,6 +102,6 @@ async fn holder(volume: &pb::VolumeSettings, replica: &pb::Replica) -> Result<Ho
     let bucket = bucket_of(&settings_in(volume, replica))?;
     let fence = Fence::new(bucket.objects().clone(), marker::key(volume, replica.id));
     fence.renew().await?;
-    let store = fence.around(bucket.objects().clone(), Arc::default());
+    let store = fence.around(bucket.objects(), Arc::default());
     Ok(Holder { name: format!("replica {}", replica.name), bucket, store })
 }

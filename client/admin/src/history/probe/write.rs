@@ -5,7 +5,7 @@ use super::{Outcome, Probe};
 use bytes::Bytes;
 use holdfast_blocks::codec::sums::crc32c;
 use holdfast_blocks::keys::volume_prefix;
-use holdfast_blocks::object::{self, DELETE_ALL_MAX, ObjectError, ObjectStore};
+use holdfast_blocks::object::{self, DELETE_ALL_MAX, ObjectError, Store};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_meta::config::host;
@@ -26,7 +26,7 @@ fn failed(request: &str, error: &ObjectError) -> ClientError {
     ClientError::store(format!("{request}: {error}"))
 }
 
-async fn put_and_get(store: &dyn ObjectStore, key: &str) -> Result<Outcome, ClientError> {
+async fn put_and_get(store: &Store, key: &str) -> Result<Outcome, ClientError> {
     let body = Bytes::from(LINE.repeat(OBJECT_BYTES / LINE.len()));
     for _ in 0..ATTEMPTS {
         let read = match store.put(key, body.clone()).await {
@@ -47,7 +47,7 @@ impl Probe<'_> {
         let store = object::open(&self.storage, &volume_prefix(&self.settings), Arc::default())?;
         let number = random::number();
         if self.storage.role() == KeyRole::Writer {
-            return put_and_get(&*store, &format!("{WRITERS_FOLDER}/{number:016x}")).await;
+            return put_and_get(&store, &format!("{WRITERS_FOLDER}/{number:016x}")).await;
         }
         let of_host = format!("{FOLDER}/probe-{:08x}", crc32c(host().as_bytes()));
         let list = async |folder| store.list(folder).await.map_err(|error| failed("list", &error));
@@ -61,7 +61,7 @@ impl Probe<'_> {
             delete(keys).await?;
         }
         let own = format!("{of_host}-{number:016x}");
-        let outcome = put_and_get(&*store, &own).await?;
+        let outcome = put_and_get(&store, &own).await?;
         delete(&[own]).await.map(|()| outcome)
     }
 }

@@ -10,7 +10,7 @@ use crate::volume::objects::pages;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::codec::formats::Formats;
 use holdfast_blocks::keys::{slice_blocks, volume_prefix};
-use holdfast_blocks::object::{self, ObjectError, ObjectStore};
+use holdfast_blocks::object::{self, Object, ObjectError, Store};
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use std::sync::Arc;
@@ -21,9 +21,9 @@ const COPIES_MAX: usize = 64;
 const PATIENCE_MS: u64 = 600_000;
 
 pub struct Copies {
-    bucket: Arc<dyn ObjectStore>,
-    old: Arc<dyn ObjectStore>,
-    new: Arc<dyn ObjectStore>,
+    bucket: Store,
+    old: Store,
+    new: Store,
     /// Prefixes in the bucket.
     places: (String, String),
     block_bytes: u32,
@@ -87,14 +87,14 @@ impl Copies {
     ///
     /// # Errors
     /// The message says where copies are left.
-    pub async fn delete(&self, new: &pb::VolumeSettings, operator: &dyn Operator) -> Result<(), ClientError> {
+    pub async fn delete(&self, operator: &dyn Operator) -> Result<(), ClientError> {
         let left = |error| {
             let place = &self.places.1;
             ClientError::Failed(format!("nothing was restored, but copies of objects are left below {place}: {error}"))
         };
-        let mut deletion = Deletion::of_own_copies(&*self.new, operator);
-        let take = async |page: Vec<(String, u64)>| deletion.add(page.into_iter().map(|(key, _)| key)).await;
-        pages::each((new, &*self.new), "", take).await.map_err(left)?;
+        let mut deletion = Deletion::of_own_copies(&self.new, operator);
+        let take = async |page: Vec<Object>| deletion.add(page.into_iter().map(|object| object.key)).await;
+        pages::each(&self.new, "", take).await.map_err(left)?;
         deletion.finish().await.map(drop).map_err(left)
     }
 }

@@ -115,7 +115,7 @@ impl Source<'_> {
                 chosen.made()
             )));
         }
-        reservations::add(&**bucket_of(&self.settings)?.objects(), first_session).await?;
+        reservations::add(bucket_of(&self.settings)?.objects(), first_session).await?;
         Claims::find(meta, &self.settings).await?.succeed().await
     }
 
@@ -147,7 +147,7 @@ impl Source<'_> {
             Ok(steps) => steps.finish(&self.access, false, !self.shares_streams).await.and(released),
             Err(error) => {
                 self.upkeep.remove_volume(name, &Bytes::new()).await?;
-                copies.delete(&new, self.operator).await?;
+                copies.delete(self.operator).await?;
                 Err(error)
             }
         }

@@ -44,8 +44,8 @@ impl Needs {
                 last_session = owners::later(last_session, slice_id::session(name.slice_id));
             }
         };
-        let search = Search::new(Listing::new(list(settings, &bucket, operator, see).await?)?, settings.block_size);
-        let last_session = last_session.max(owners::Reserved::read(&**bucket.objects()).await?.last);
+        let search = Search::new(Listing::new(list(&bucket, operator, see).await?)?, settings.block_size);
+        let last_session = last_session.max(owners::Reserved::read(bucket.objects()).await?.last);
         Ok(Needs { search, last_session })
     }
 

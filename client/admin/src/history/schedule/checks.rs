@@ -152,7 +152,7 @@ impl Runner<'_> {
                 let scope = Scope { deep: true, part: task.part, scrub_rate: Some(&self.scrub_rate), ..scope };
                 fsck::check_objects(volume, scope, &mut report).await?;
                 let backups = fsck::check_copies(volume, scope, self.options.backup_key.clone(), &mut report).await?;
-                read_rules(volume.bucket.objects().as_ref(), &volume.settings.name).await;
+                read_rules(volume.bucket.objects(), &volume.settings.name).await;
                 // The next fsck may be a week away. It also ends this finding.
                 if let Some(rule) = record::of_bucket(volume) {
                     record::checked(volume, Check::Fsck, Some(rule)).await;

@@ -28,7 +28,7 @@ use bytes::Bytes;
 use holdfast_blocks::codec::formats;
 use holdfast_blocks::codec::key;
 use holdfast_blocks::keys::PREFIX;
-use holdfast_blocks::object::ObjectStore;
+use holdfast_blocks::object::Store;
 use holdfast_blocks::{Bucket, Listed};
 use holdfast_common::error::{ClientError, Context};
 use holdfast_common::random;
@@ -153,7 +153,7 @@ struct Loading<'a> {
     op: pb::RestoreVolumeOp,
     /// Size of the records in `op`.
     bytes: usize,
-    store: Arc<dyn ObjectStore>,
+    store: Store,
     takeover: Takeover,
     /// The newest session that has written a piece of the dump.
     last_session: u64,
@@ -181,9 +181,9 @@ impl Loading<'_> {
             of_juicefs
                 .extend((slice_id::is_foreign(name.slice_id) && of_juicefs.len() < keys::TRIES_MAX).then_some(name));
         };
-        let blocks = list(settings, &bucket, operator, see).await?;
+        let blocks = list(&bucket, operator, see).await?;
         options.keys.prove(&bucket, &of_juicefs).await?;
-        let takeover = Takeover::new(&*store, last).await?;
+        let takeover = Takeover::new(&store, last).await?;
         let (settings_sent, next_session) = (Some(settings.clone().into()), takeover.first_session);
         let op =
             pb::RestoreVolumeOp { settings: settings_sent, next_session, checks_owner: true, ..Default::default() };
@@ -266,7 +266,7 @@ impl Loading<'_> {
     async fn end(&mut self, shares_key: bool, names_all: bool, meta: &MetaClient) -> Result<(), ClientError> {
         self.step().await?;
         self.steps.settle().await?;
-        let (owns, note) = self.takeover.end(&*self.store, names_all).await?;
+        let (owns, note) = self.takeover.end(&self.store, names_all).await?;
         self.notes.extend(note.map(str::to_owned));
         let storage = self.op.settings.get_or_insert_default().storage.get_or_insert_default();
         storage.options.insert(OWNS.to_owned(), owns.to_string());
@@ -276,7 +276,7 @@ impl Loading<'_> {
         }
         // A part has its record instead.
         if owns.has_named {
-            reservations::add(&*self.store, self.op.next_session).await?;
+            reservations::add(&self.store, self.op.next_session).await?;
         }
         let is_shared = Claims::find(meta, self.op.settings.get_or_insert_default()).await?.succeed().await?;
         // A part deletes no old object anyway.

@@ -7,7 +7,7 @@ use crate::transfer::load::sink::Extent;
 use crate::volume::catalog::Catalog;
 use crate::volume::inspection::Inspection;
 use bytes::Bytes;
-use holdfast_blocks::object::ObjectStore;
+use holdfast_blocks::object::Store;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::ownership::{Ownership, SESSIONS_SKIPPED, is_skipped};
@@ -24,7 +24,7 @@ pub(crate) fn record_key(first_session: u64) -> String {
 }
 
 /// The first sessions of the parts that were loaded.
-async fn loads(store: &dyn ObjectStore) -> Result<Vec<u64>, ClientError> {
+async fn loads(store: &Store) -> Result<Vec<u64>, ClientError> {
     let listed = store.list(LOADS).await?;
     Ok(listed.iter().filter_map(|(key, _)| key.rsplit('/').next()?.parse().ok()).collect())
 }
@@ -38,7 +38,7 @@ pub(crate) struct Reserved {
 }
 
 impl Reserved {
-    pub async fn read(store: &dyn ObjectStore) -> Result<Reserved, ClientError> {
+    pub async fn read(store: &Store) -> Result<Reserved, ClientError> {
         let of_parts = loads(store).await?;
         let of_volumes = reservations::list(store).await?;
         let has_parts = !of_parts.is_empty();
@@ -61,7 +61,7 @@ pub struct Takeover {
 
 impl Takeover {
     /// The volume's sessions come after `last`: the newest session of the dump and of the objects in the bucket.
-    pub async fn new(store: &dyn ObjectStore, last: u64) -> Result<Takeover, ClientError> {
+    pub async fn new(store: &Store, last: u64) -> Result<Takeover, ClientError> {
         let reserved = Reserved::read(store).await?;
         let last = last.max(reserved.last);
         let first_session = last.saturating_add(reservations::gap()).min(u32::MAX.into());
@@ -70,11 +70,7 @@ impl Takeover {
 
     /// Call it after the whole dump. `names_all`: it names each slice that has objects. Also returns a note for the
     /// user, unless the volume owns all objects that are there.
-    pub async fn end(
-        &self,
-        store: &dyn ObjectStore,
-        names_all: bool,
-    ) -> Result<(Ownership, Option<&'static str>), ClientError> {
+    pub async fn end(&self, store: &Store, names_all: bool) -> Result<(Ownership, Option<&'static str>), ClientError> {
         let first_session = self.first_session;
         match self.extent {
             // The dumped volume may go on, so objects that appear later are not this one's.
@@ -107,7 +103,7 @@ pub struct Authors {
 impl Authors {
     pub async fn of(volume: &Inspection<'_>) -> Result<Authors, ClientError> {
         let owns = Ownership::of(&volume.settings, volume.meta.session());
-        let parts = if owns == Ownership::ALL { Vec::new() } else { loads(&**volume.bucket.objects()).await? };
+        let parts = if owns == Ownership::ALL { Vec::new() } else { loads(volume.bucket.objects()).await? };
         // A restore or a recovery gives an earlier part numbers beyond those of the last one.
         let has_earlier = parts.iter().any(|first| *first < owns.first_session);
         let end = if has_earlier { owns.first_session + SESSIONS_SKIPPED } else { u64::MAX };

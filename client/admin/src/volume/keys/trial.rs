@@ -4,7 +4,7 @@ use crate::volume::storage::PROOF_DEADLINE_MS;
 use bytes::Bytes;
 use holdfast_backups::store::BACKUPS_PREFIX;
 use holdfast_blocks::keys::{BLOCKS_PREFIX, volume_prefix};
-use holdfast_blocks::object::{self, ObjectError, ObjectStore};
+use holdfast_blocks::object::{self, ObjectError, Store};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_proto::pb::{self, KeyRole};
@@ -59,13 +59,13 @@ impl Area {
         format!("{}/new", self.directory)
     }
 
-    fn open(&self, storage: &pb::Storage) -> Result<Arc<dyn ObjectStore>, ClientError> {
+    fn open(&self, storage: &pb::Storage) -> Result<Store, ClientError> {
         let mut storage = storage.clone();
         storage.options.entry("retry_deadline_ms".to_owned()).or_insert_with(|| PROOF_DEADLINE_MS.to_string());
         object::open(&storage, &self.prefix, Arc::default())
     }
 
-    async fn attempt(&self, store: &dyn ObjectStore, action: Action) -> Result<(), ObjectError> {
+    async fn attempt(&self, store: &Store, action: Action) -> Result<(), ObjectError> {
         match action {
             Action::Read => store.get(&self.existing_key()).await.map(drop),
             Action::List => store.list(&self.directory).await.map(drop),
@@ -80,7 +80,7 @@ impl Area {
         for (action, verb) in ACTIONS {
             let right = format!("{verb} {}", self.noun);
             let is_allowed = self.allowed.contains(&action);
-            match self.attempt(&*store, action).await {
+            match self.attempt(&store, action).await {
                 Ok(()) => {
                     rights.excess.extend((!is_allowed).then_some(right));
                     // A store that has served a request retries later refusals.

@@ -4,24 +4,24 @@ use super::listing::REQUESTS_MAX;
 use crate::Operator;
 use crate::operator::Stage;
 use futures::future::try_join_all;
-use holdfast_blocks::object::{DELETE_ALL_MAX, ObjectStore};
+use holdfast_blocks::object::{DELETE_ALL_MAX, Store};
 use holdfast_common::error::ClientError;
 use holdfast_volume::layers::owner::Permit;
 
 pub struct Deletion<'a> {
-    store: &'a dyn ObjectStore,
+    store: &'a Store,
     due: Vec<String>,
     count: u64,
     progress: Box<dyn Stage>,
 }
 
 impl<'a> Deletion<'a> {
-    pub fn new(store: &'a dyn ObjectStore, _: &Permit, operator: &dyn Operator) -> Deletion<'a> {
+    pub fn new(store: &'a Store, _: &Permit, operator: &dyn Operator) -> Deletion<'a> {
         Deletion::of_own_copies(store, operator)
     }
 
     /// For a prefix that this process has made up, and that no volume has yet.
-    pub(crate) fn of_own_copies(store: &'a dyn ObjectStore, operator: &dyn Operator) -> Deletion<'a> {
+    pub(crate) fn of_own_copies(store: &'a Store, operator: &dyn Operator) -> Deletion<'a> {
         Deletion { store, due: Vec::new(), count: 0, progress: operator.stage("deleting objects", None) }
     }
 

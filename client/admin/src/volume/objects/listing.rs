@@ -1,6 +1,6 @@
 //! One list of all blocks of a volume, by slice. It is sorted on the disk, and read once from its beginning to its end.
 
-use super::pages::{self, Object};
+use super::pages;
 use crate::Operator;
 use crate::spill::{Sortable, Sorted, Spill, halves, joined};
 use holdfast_blocks::Bucket;
@@ -8,6 +8,7 @@ use holdfast_blocks::Listed;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_blocks::codec::sums;
 use holdfast_blocks::keys::{BLOCKS_PREFIX, BlockName};
+use holdfast_blocks::object::Object;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 use std::sync::Arc;
@@ -65,17 +66,15 @@ impl Sortable for StoredBlock {
 /// # Errors
 /// The store cannot list them, or the sort fails.
 pub async fn list(
-    settings: &pb::VolumeSettings,
     bucket: &Bucket,
     operator: &dyn Operator,
     mut see: impl FnMut(&Listed),
 ) -> Result<Spill<StoredBlock>, ClientError> {
-    list_with_true_sizes(settings, bucket, operator, |object, _| see(object)).await
+    list_with_true_sizes(bucket, operator, |object, _| see(object)).await
 }
 
 /// As `list`. `see` also gets the bytes that the object takes in the store, after compression and encryption.
 pub(crate) async fn list_with_true_sizes(
-    settings: &pb::VolumeSettings,
     bucket: &Bucket,
     operator: &dyn Operator,
     mut see: impl FnMut(&Listed, u64),
@@ -94,7 +93,7 @@ pub(crate) async fn list_with_true_sizes(
         }
         Ok(())
     };
-    pages::each_object((settings, &**bucket.objects()), BLOCKS_PREFIX, take).await?;
+    pages::each(bucket.objects(), BLOCKS_PREFIX, take).await?;
     if archived_count > 0 {
         operator.remark(&format!(
             "warning: {archived_count} objects have the storage class of an archive, so their files may give EIO: \

@@ -3,15 +3,13 @@
 
 use super::listing::with_short_deadline;
 use crate::Operator;
-use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_blocks::keys::volume_prefix;
 use holdfast_blocks::object::rates::Rate;
-use holdfast_blocks::object::{self, Body, ObjectError, ObjectStore};
+use holdfast_blocks::object::{self, Answer, Guard, ObjectError, Store};
 use holdfast_blocks::replica::settings_in;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -36,14 +34,14 @@ pub fn key(volume: &pb::VolumeSettings, id: u64) -> String {
     format!("{}{id:016x}", of_volume(volume))
 }
 
-pub async fn exists(store: &dyn ObjectStore, key: &str) -> Result<bool, ObjectError> {
+pub async fn exists(store: &Store, key: &str) -> Result<bool, ObjectError> {
     match store.head(key).await {
         Err(ObjectError::NotFound(_)) => Ok(false),
         found => found.map(|_| true),
     }
 }
 
-fn open_store(settings: &pb::VolumeSettings) -> Result<Arc<dyn ObjectStore>, ClientError> {
+fn open_store(settings: &pb::VolumeSettings) -> Result<Store, ClientError> {
     let storage = settings.storage.clone().unwrap_or_default();
     object::open(&storage, &volume_prefix(settings), Arc::default())
 }
@@ -51,7 +49,7 @@ fn open_store(settings: &pb::VolumeSettings) -> Result<Arc<dyn ObjectStore>, Cli
 /// Whether a replica's bucket still has its marker.
 pub(crate) async fn is_replica(volume: &pb::VolumeSettings, replica: &pb::Replica) -> Result<bool, ClientError> {
     let store = open_store(&with_short_deadline(&settings_in(volume, replica)))?;
-    Ok(exists(&*store, &key(volume, replica.id)).await?)
+    Ok(exists(&store, &key(volume, replica.id)).await?)
 }
 
 /// Stops the copiers that still write below the prefix of a restored volume. The restore does this last. In case it was
@@ -67,7 +65,7 @@ pub(crate) async fn end_replica(settings: &pb::VolumeSettings, operator: &dyn Op
 
 /// The markers below the prefix of a volume, as they were found.
 pub struct Markers {
-    store: Arc<dyn ObjectStore>,
+    store: Store,
     pub keys: Vec<String>,
 }
 
@@ -76,7 +74,7 @@ impl Markers {
         Markers::in_store(open_store(settings)?).await
     }
 
-    pub(crate) async fn in_store(store: Arc<dyn ObjectStore>) -> Result<Markers, ClientError> {
+    pub(crate) async fn in_store(store: Store) -> Result<Markers, ClientError> {
         Ok(Markers { keys: store.list(DIRECTORY).await?.into_iter().map(|(key, _)| key).collect(), store })
     }
 
@@ -107,7 +105,7 @@ impl Markers {
 /// Watches the marker of one replica.
 #[derive(Debug)]
 pub struct Fence {
-    store: Arc<dyn ObjectStore>,
+    store: Store,
     key: String,
     /// When the last request began that has found the marker.
     seen: Mutex<Option<Instant>>,
@@ -116,7 +114,7 @@ pub struct Fence {
 }
 
 impl Fence {
-    pub fn new(store: Arc<dyn ObjectStore>, key: String) -> Arc<Fence> {
+    pub fn new(store: Store, key: String) -> Arc<Fence> {
         Arc::new(Fence {
             store,
             key,
@@ -144,8 +142,8 @@ impl Fence {
     }
 
     /// The store whose writes keep to a rate, and end with the marker.
-    pub fn around(self: &Arc<Self>, inner: Arc<dyn ObjectStore>, rate: Arc<Rate>) -> Arc<dyn ObjectStore> {
-        Arc::new(FencedStore { inner, fence: self.clone(), rate })
+    pub fn around(self: &Arc<Self>, store: &Store, rate: Arc<Rate>) -> Store {
+        store.guarded_by(Arc::new(ReplicaGuard { fence: self.clone(), rate }))
     }
 
     async fn look(&self) -> Result<Instant, ObjectError> {
@@ -172,62 +170,30 @@ impl Fence {
 }
 
 #[derive(Debug)]
-struct FencedStore {
-    inner: Arc<dyn ObjectStore>,
+struct ReplicaGuard {
     fence: Arc<Fence>,
     rate: Arc<Rate>,
 }
 
-#[async_trait]
-impl ObjectStore for FencedStore {
-    async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
-        self.rate.wait(body.len() as u64).await;
-        self.fence.pass().await?;
-        self.inner.put_body(key, body).await
-    }
-
-    async fn delete(&self, key: &str) -> Result<(), ObjectError> {
-        self.fence.pass().await?;
-        self.inner.delete(key).await
-    }
-
-    async fn delete_all(&self, keys: &[String]) -> Result<(), ObjectError> {
-        self.fence.pass().await?;
-        self.inner.delete_all(keys).await
-    }
-
-    async fn prepare(&self) -> Result<(), ObjectError> {
-        self.fence.pass().await?;
-        self.inner.prepare().await
-    }
-
-    async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
-        self.inner.get(key).await
-    }
-
-    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
-        self.inner.get_range(key, range).await
-    }
-
-    async fn head(&self, key: &str) -> Result<u64, ObjectError> {
-        self.inner.head(key).await
-    }
-
-    async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {
-        self.inner.list(prefix).await
+impl Guard for ReplicaGuard {
+    fn admit(&self, len: u64) -> Answer<'_, ()> {
+        Box::pin(async move {
+            if len > 0 {
+                self.rate.wait(len).await;
+            }
+            self.fence.pass().await
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_blocks::object::LocalStore;
+    use holdfast_blocks::object::MemoryStore;
 
     #[tokio::test]
     async fn an_idle_fence_looks_seldom_but_before_each_write() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let store = Arc::new(LocalStore::new(dir.path().to_owned(), false));
-        store.prepare().await.expect("prepares");
+        let store = Store::without_retries(Arc::new(MemoryStore::default()));
         let idle = async |seen_ago: Duration| {
             let fence = Fence::new(store.clone(), "missing".to_owned());
             *fence.seen.lock().await = Some(Instant::now() - seen_ago);

@@ -72,13 +72,13 @@ pub(crate) async fn try_store(settings: &pb::VolumeSettings) -> Result<Vec<Strin
     storage.options.entry("retry_deadline_ms".to_owned()).or_insert_with(|| PROOF_DEADLINE_MS.to_string());
     let prefix = holdfast_blocks::keys::volume_prefix(settings);
     let store = object::open(&storage, &prefix, Arc::default())?;
-    object::prove(&*store, settings.block_size).await?;
-    read_rules(&*store, &settings.name).await;
+    object::prove(&store, settings.block_size).await?;
+    read_rules(&store, &settings.name).await;
     Ok(store.warnings())
 }
 
 /// Afterwards, the store's `warnings` name the bucket's rules for the blocks and the backups of this volume.
-pub(crate) async fn read_rules(store: &dyn object::ObjectStore, volume: &str) {
+pub(crate) async fn read_rules(store: &object::Store, volume: &str) {
     store.read_bucket_settings().await;
     store.read_backup_rules(&format!("{BACKUPS_PREFIX}{volume}")).await;
 }

@@ -62,7 +62,7 @@ pub async fn check(
 
 async fn look(volume: &Inspection<'_>, settings: &pb::VolumeSettings) -> Result<Found, ClientError> {
     sharing::refuse(&volume.meta, settings, "choose another bucket").await?;
-    let blocks = list(settings, &bucket_of(settings)?, volume.operator, |_| ()).await?;
+    let blocks = list(&bucket_of(settings)?, volume.operator, |_| ()).await?;
     let mut search = Search::new(Listing::new(blocks)?, volume.block_bytes);
     volume.each_page(async |page| page.iter().try_for_each(|piece| search.add(piece))).await?;
     search.end(volume.operator, |_| Ok(())).await

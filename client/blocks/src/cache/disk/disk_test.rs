@@ -5,7 +5,7 @@ use super::{DiskCache, DiskConfig};
 use crate::codec::sums;
 use crate::keys::BlockName;
 use crate::object::fault::FaultStore;
-use crate::object::{LocalStore, ObjectStore, Priority};
+use crate::object::{Backend, LocalStore, Priority};
 use crate::store::BlockStore;
 use bytes::Bytes;
 use std::fs;
@@ -41,7 +41,7 @@ impl Setup {
 
     /// What a mount has, beside others of the same volume.
     fn mount(&self, config: &DiskConfig) -> BlockStore {
-        let objects: Arc<dyn ObjectStore> = self.store.clone();
+        let objects = self.store.store();
         BlockStore { disk_cache: Some(DiskCache::start(config, "volume")), ..objects.into() }
     }
 

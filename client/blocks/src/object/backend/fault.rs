@@ -1,7 +1,8 @@
 //! FaultStore, for tests: a store that fails on demand, and counts the requests that it gets. It can inject errors,
 //! delays, wrong bytes, short bodies and missing objects.
 
-use crate::object::{Body, ObjectError, ObjectStore};
+use super::{Backend, NotDeleted, Page, PageToken, Put, PutMode};
+use crate::object::{Body, ObjectError, Store};
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -46,11 +47,13 @@ pub struct Faults {
     pub put_delay: Duration,
     pub get_delay: Duration,
     pub list_delay: Duration,
+    /// For each object of a request, as on hard disks.
+    pub delete_delay: Duration,
 }
 
 #[derive(Debug)]
 pub struct FaultStore {
-    inner: Arc<dyn ObjectStore>,
+    inner: Arc<dyn Backend>,
     faults: Mutex<Faults>,
     counts: Mutex<Counts>,
     put_bytes: AtomicU64,
@@ -58,7 +61,7 @@ pub struct FaultStore {
 }
 
 impl FaultStore {
-    pub fn new(inner: Arc<dyn ObjectStore>) -> Self {
+    pub fn new(inner: Arc<dyn Backend>) -> Self {
         FaultStore {
             inner,
             faults: Mutex::default(),
@@ -66,6 +69,11 @@ impl FaultStore {
             put_bytes: AtomicU64::new(0),
             random: AtomicU64::new(0x9e37_79b9_7f4a_7c15),
         }
+    }
+
+    /// Its objects. Each call is one attempt.
+    pub fn store(self: &Arc<Self>) -> Store {
+        Store::without_retries(self.clone())
     }
 
     /// Changes the faults.
@@ -166,8 +174,8 @@ impl FaultStore {
 }
 
 #[async_trait]
-impl ObjectStore for FaultStore {
-    async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
+impl Backend for FaultStore {
+    async fn put(&self, key: &str, body: Body, mode: PutMode) -> Result<Put, ObjectError> {
         let len = body.len() as u64;
         let now = self.put_bytes.fetch_add(len, SeqCst) + len;
         {
@@ -185,40 +193,43 @@ impl ObjectStore for FaultStore {
             _ if refuses => Err(ObjectError::refused("injected: refused")),
             Some(error) => Err(error),
             None => match self.mangle_put(body) {
-                Some(body) => self.inner.put_body(key, body).await,
-                None => Ok(()),
+                Some(body) => self.inner.put(key, body, mode).await,
+                None => Ok(Put::Stored),
             },
         };
         self.put_bytes.fetch_sub(len, SeqCst);
         result
     }
 
-    async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
+    async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, ObjectError> {
         self.before_get().await?;
-        self.spoil(key, self.inner.get(key).await?)
-    }
-
-    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
-        self.before_get().await?;
-        self.spoil(key, self.inner.get_range(key, range).await?)
+        self.spoil(key, self.inner.get(key, range).await?)
     }
 
     async fn head(&self, key: &str) -> Result<u64, ObjectError> {
         self.inner.head(key).await
     }
 
-    async fn delete(&self, key: &str) -> Result<(), ObjectError> {
+    async fn delete(&self, keys: &[String]) -> Result<Option<NotDeleted>, ObjectError> {
         self.counts.lock().deletes += 1;
         if self.faults.lock().deletes_fail {
             return Err(ObjectError::unavailable("injected: delete"));
         }
-        self.inner.delete(key).await
+        let delay = self.faults.lock().delete_delay;
+        if !delay.is_zero() {
+            tokio::time::sleep(delay * keys.len() as u32).await;
+        }
+        self.inner.delete(keys).await
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {
+    async fn list_page(&self, folder: &str, token: Option<&PageToken>) -> Result<Page, ObjectError> {
         let delay = self.faults.lock().list_delay;
         tokio::time::sleep(delay).await;
-        self.inner.list(prefix).await
+        self.inner.list_page(folder, token).await
+    }
+
+    async fn copy(&self, from: &str, to: &str) -> Result<(), ObjectError> {
+        self.inner.copy(from, to).await
     }
 
     async fn prepare(&self) -> Result<(), ObjectError> {

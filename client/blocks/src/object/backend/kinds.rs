@@ -28,13 +28,13 @@ fn plain_http(endpoint: Option<&str>) -> bool {
     endpoint.is_some_and(|url| url.starts_with("http://"))
 }
 
-/// One attempt per call. `RetryStore` does the retries, because it knows the deadline.
+/// One attempt per call. `Store` does the retries, because it knows the deadline.
 fn no_retry() -> RetryConfig {
     RetryConfig { backoff: BackoffConfig::default(), max_retries: 0, retry_timeout: Duration::from_secs(30) }
 }
 
 fn client_options() -> ClientOptions {
-    // `RetryStore` also limits the time of a request.
+    // `Store` also limits the time of a request.
     ClientOptions::new().with_connect_timeout(CONNECT_MAX).with_timeout_disabled()
 }
 

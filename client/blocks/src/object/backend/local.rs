@@ -9,10 +9,10 @@
 //! filesystem can do that: on two cores, the copy costs more than the disk. A crash may leave torn or uncommitted
 //! objects, which no file shows.
 
+use super::{Backend, NotDeleted, Object, Page, PageToken, Put, PutMode};
 use crate::buffer::{ALIGN, AlignedBuf, is_aligned};
-use crate::object::policy::rates::Flow;
 use crate::object::privacy::{self, MARKER};
-use crate::object::{Body, Cause, ObjectError, ObjectStore, sizes};
+use crate::object::{Body, Cause, ObjectError, sizes};
 use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_daemon::task;
@@ -118,15 +118,19 @@ impl LocalStore {
         File::open(dir).and_then(|file| file.sync_all()).map_err(|error| self.failed("sync directory", dir, error))
     }
 
-    /// `put` gets the path of the object and of its directory.
-    fn put_blocking<T>(&self, key: &str, put: impl Fn(&Path, &Path) -> io::Result<T>) -> Result<T, ObjectError> {
+    fn put_blocking(&self, key: &str, body: &Body, mode: PutMode) -> Result<Put, ObjectError> {
         let path = self.path(key)?;
         let parent = path.parent().unwrap_or(&self.root).to_path_buf();
-        match put(&path, &parent) {
+        let put = || match mode {
+            PutMode::Replace => self.put_at(&path, &parent, body).map(|()| Put::Stored),
+            PutMode::Create => self.put_new_at(&path, &parent, body),
+            PutMode::CreateInPlace => self.create_at(&path, &parent, body),
+        };
+        match put() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 self.check_marker()?;
                 self.make_parents(&parent)?;
-                put(&path, &parent).map_err(|error| self.failed("write", &path, error))
+                put().map_err(|error| self.failed("write", &path, error))
             }
             other => other.map_err(|error| self.failed("write", &path, error)),
         }
@@ -136,21 +140,23 @@ impl LocalStore {
     /// attempt failed or hangs. Then a new file replaces the old one, because a file whose sync has failed cannot be
     /// trusted.
     fn put_at(&self, path: &Path, parent: &Path, body: &Body) -> io::Result<()> {
-        if self.create_at(path, parent, body)? { Ok(()) } else { self.replace_at(path, parent, body) }
+        match self.create_at(path, parent, body)? {
+            Put::Stored => Ok(()),
+            Put::Exists => self.replace_at(path, parent, body),
+        }
     }
 
-    /// False: the name exists.
-    fn create_at(&self, path: &Path, parent: &Path, body: &Body) -> io::Result<bool> {
+    fn create_at(&self, path: &Path, parent: &Path, body: &Body) -> io::Result<Put> {
         let file = match OpenOptions::new().write(true).create_new(true).open(path) {
             Ok(file) => file,
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(false),
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(Put::Exists),
             Err(error) => return Err(error),
         };
         crash_point(Point::ObjectCreated);
         // A part of it would keep the last room of a full disk. Not removed: a later attempt may have the name.
         self.fill(&file, path, body).inspect_err(|_| drop(file.set_len(0)))?;
         crash_point(Point::ObjectFilled);
-        self.sync_name(parent).map(|()| true)
+        self.sync_name(parent).map(|()| Put::Stored)
     }
 
     fn replace_at(&self, path: &Path, parent: &Path, body: &Body) -> io::Result<()> {
@@ -164,18 +170,18 @@ impl LocalStore {
         self.sync_name(parent)
     }
 
-    /// The object appears as a whole, and link(2) replaces nothing. False: it exists.
-    fn put_new_at(&self, path: &Path, parent: &Path, body: &Body) -> io::Result<bool> {
+    /// The object appears as a whole, and link(2) replaces nothing.
+    fn put_new_at(&self, path: &Path, parent: &Path, body: &Body) -> io::Result<Put> {
         let temporary = temporary_in(parent);
         let file = OpenOptions::new().write(true).create_new(true).open(&temporary)?;
         let linked = self.fill(&file, &temporary, body).and_then(|()| fs::hard_link(&temporary, path));
         fs::remove_file(&temporary)?;
-        let is_new = match linked {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => false,
-            linked => linked.map(|()| true)?,
+        let put = match linked {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Put::Exists,
+            linked => linked.map(|()| Put::Stored)?,
         };
         // Also the name that another put has just made must be durable.
-        self.sync_name(parent).map(|()| is_new)
+        self.sync_name(parent).map(|()| put)
     }
 
     fn fill(&self, file: &File, path: &Path, Body { bytes, tail }: &Body) -> io::Result<()> {
@@ -250,37 +256,32 @@ impl LocalStore {
         }
     }
 
-    fn list_blocking(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {
+    /// One directory, without the marker and unfinished files. If it does not exist, the bucket must.
+    fn list_blocking(&self, dir: &Path) -> Result<Page, ObjectError> {
         self.check_marker()?;
-        let prefix = prefix.trim_matches('/');
-        let start = if prefix.is_empty() { self.root.to_path_buf() } else { self.path(prefix)? };
-        let mut found = Vec::new();
-        let mut directories = vec![start];
-        while let Some(dir) = directories.pop() {
-            let entries = match fs::read_dir(&dir) {
-                Ok(entries) => entries,
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                Err(error) => return Err(self.failed("list", &dir, error)),
-            };
-            for entry in entries {
-                let entry = entry.map_err(|error| self.failed("list", &dir, error))?;
-                if entry.file_name().as_encoded_bytes().starts_with(b".") {
-                    continue;
+        let mut page = Page::default();
+        let entries = match fs::read_dir(dir) {
+            Ok(entries) => entries,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return self.check_marker().map(|()| page),
+            Err(error) => return Err(self.failed("list", dir, error)),
+        };
+        for entry in entries {
+            let entry = entry.map_err(|error| self.failed("list", dir, error))?;
+            if entry.file_name().as_encoded_bytes().starts_with(b".") {
+                continue;
+            }
+            let path = entry.path();
+            match entry.metadata() {
+                Ok(meta) if meta.is_dir() => page.next.push(path.into()),
+                Ok(meta) => {
+                    let key = path.strip_prefix(self.root.as_path()).unwrap_or(&path).to_string_lossy().into_owned();
+                    page.objects.push(Object { key, size: meta.len(), is_archived: false });
                 }
-                let path = entry.path();
-                match entry.metadata() {
-                    Ok(meta) if meta.is_dir() => directories.push(path),
-                    Ok(meta) => {
-                        let key = path.strip_prefix(self.root.as_path()).unwrap_or(&path);
-                        found.push((key.to_string_lossy().into_owned(), meta.len()));
-                    }
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                    Err(error) => return Err(self.failed("list", &path, error)),
-                }
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(self.failed("list", &path, error)),
             }
         }
-        found.sort();
-        Ok(found)
+        Ok(page)
     }
 
     fn prepare_blocking(&self) -> Result<(), ObjectError> {
@@ -348,30 +349,15 @@ fn temporary_in(dir: &Path) -> PathBuf {
 }
 
 #[async_trait]
-impl ObjectStore for LocalStore {
-    async fn put_body(&self, key: &str, body: Body) -> Result<(), ObjectError> {
+impl Backend for LocalStore {
+    async fn put(&self, key: &str, body: Body, mode: PutMode) -> Result<Put, ObjectError> {
         let key = key.to_string();
-        self.blocking(move |store| store.put_blocking(&key, |path, parent| store.put_at(path, parent, &body))).await
+        self.blocking(move |store| store.put_blocking(&key, &body, mode)).await
     }
 
-    async fn put_block(&self, key: &str, body: Body, _flow: Option<&Flow>) -> Result<bool, ObjectError> {
-        let key = key.to_owned();
-        self.blocking(move |store| store.put_blocking(&key, |path, parent| store.create_at(path, parent, &body))).await
-    }
-
-    async fn put_new(&self, key: &str, body: Body) -> Result<bool, ObjectError> {
+    async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, ObjectError> {
         let key = key.to_string();
-        self.blocking(move |store| store.put_blocking(&key, |path, parent| store.put_new_at(path, parent, &body))).await
-    }
-
-    async fn get(&self, key: &str) -> Result<Bytes, ObjectError> {
-        let key = key.to_string();
-        self.blocking(move |store| store.get_blocking(&key, None)).await
-    }
-
-    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
-        let key = key.to_string();
-        self.blocking(move |store| store.get_blocking(&key, Some(range))).await
+        self.blocking(move |store| store.get_blocking(&key, range)).await
     }
 
     async fn copy(&self, from: &str, to: &str) -> Result<(), ObjectError> {
@@ -384,14 +370,18 @@ impl ObjectStore for LocalStore {
         self.blocking(move |store| store.open_object(&key).map(|(_, size)| size)).await
     }
 
-    async fn delete(&self, key: &str) -> Result<(), ObjectError> {
-        let key = key.to_string();
-        self.blocking(move |store| store.delete_blocking(&key)).await
+    async fn delete(&self, keys: &[String]) -> Result<Option<NotDeleted>, ObjectError> {
+        let keys = keys.to_vec();
+        self.blocking(move |store| keys.iter().try_for_each(|key| store.delete_blocking(key))).await?;
+        Ok(None)
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, ObjectError> {
-        let prefix = prefix.to_string();
-        self.blocking(move |store| store.list_blocking(&prefix)).await
+    async fn list_page(&self, folder: &str, token: Option<&PageToken>) -> Result<Page, ObjectError> {
+        let dir = match token {
+            Some(dir) => dir.into(),
+            None => self.path(folder.trim_matches('/'))?,
+        };
+        self.blocking(move |store| store.list_blocking(&dir)).await
     }
 
     async fn prepare(&self) -> Result<(), ObjectError> {
@@ -402,9 +392,14 @@ impl ObjectStore for LocalStore {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::object::Store;
 
-    async fn prepared(dir: &Path) -> LocalStore {
-        let store = LocalStore::new(dir.join("bucket/vol-0"), true);
+    fn store_at(root: PathBuf) -> Store {
+        Store::without_retries(Arc::new(LocalStore::new(root, true)))
+    }
+
+    async fn prepared(dir: &Path) -> Store {
+        let store = store_at(dir.join("bucket/vol-0"));
         store.prepare().await.expect("prepare");
         store
     }
@@ -437,7 +432,7 @@ mod tests {
     async fn a_second_put_replaces_what_a_failed_one_left() {
         let dir = tempfile::tempdir().expect("tempdir");
         let store = prepared(dir.path()).await;
-        let path = store.root.join("chunks/0/0");
+        let path = dir.path().join("bucket/vol-0/chunks/0/0");
         fs::create_dir_all(&path).expect("mkdir");
         fs::write(path.join("1_0_3"), b"a").expect("a torn write");
         store.put("chunks/0/0/1_0_3", Bytes::from_static(b"abc")).await.expect("put");
@@ -471,7 +466,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("tempdir");
         let old = prepared(dir.path()).await;
         old.put("chunks/0/0/1_0_3", Bytes::from_static(b"abc")).await.expect("put");
-        let bucket = LocalStore::new(dir.path().join("bucket"), true);
+        let bucket = store_at(dir.path().join("bucket"));
         for _ in 0..2 {
             bucket.copy("vol-0/chunks/0/0/1_0_3", "vol-1/chunks/0/0/1_0_3").await.expect("copy");
         }

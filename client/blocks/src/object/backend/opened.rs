@@ -5,7 +5,7 @@ use crate::object::http::endpoint::Endpoint;
 use crate::object::http::habits::RuleFolders;
 use crate::object::http::rules::RulesReader;
 use crate::object::settings::Settings;
-use crate::object::{BLOCKS_FOLDER, ObjectStore, spelling};
+use crate::object::{BLOCKS_FOLDER, Backend, spelling};
 use std::sync::Arc;
 
 /// A bucket, before a volume's prefix.
@@ -30,23 +30,20 @@ impl Opened {
         Opened { bucket, endpoint, path, listed_below: None, creating: None, deletes_in_batches: true, rules: None }
     }
 
+    /// Objects that one request deletes.
+    pub fn batch_max(&self) -> usize {
+        if self.deletes_in_batches { self.endpoint.batch_max() } else { 1 }
+    }
+
     /// The objects below `prefix`.
-    pub fn into_store(self, settings: &Settings<'_>, prefix: &str) -> Arc<dyn ObjectStore> {
+    pub fn into_backend(mut self, settings: &Settings<'_>, prefix: &str) -> Arc<dyn Backend> {
         let prefix = spelling::key_prefix(&settings.storage.url, &self.path, prefix);
         let blocks = prefix.clone().join(BLOCKS_FOLDER);
         settings.connector.habits.expect_blocks(&blocks);
-        if let Some(reader) = self.rules {
+        if let Some(reader) = self.rules.take() {
             let top = spelling::key_prefix(&settings.storage.url, &self.path, "");
             settings.connector.habits.read_settings_with(reader, RuleFolders { top, blocks });
         }
-        let store = RemoteStore::new(self.bucket, self.endpoint, prefix, settings.cleaner())
-            .with_batches(self.deletes_in_batches)
-            .with_creating(self.creating);
-        let store =
-            store.with_habits(settings.connector.habits.clone()).with_storage_class(settings.get("storage_class"));
-        Arc::new(match &self.listed_below {
-            Some(directory) => store.listed_by_level(directory),
-            None => store,
-        })
+        Arc::new(RemoteStore::new(self, prefix, settings))
     }
 }

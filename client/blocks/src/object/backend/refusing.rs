@@ -1,30 +1,27 @@
 //! What stands in for a store that could not be opened, in a client that may never need it.
 
-use crate::object::{Body, ObjectError, ObjectStore};
+use super::{Backend, NotDeleted, Page, PageToken, Put, PutMode};
+use crate::object::{Body, ObjectError, Store};
 use async_trait::async_trait;
 use bytes::Bytes;
 use std::ops::Range;
 use std::sync::Arc;
 
 /// Refuses every request with this reason.
-pub fn refusing(why: String) -> Arc<dyn ObjectStore> {
-    Arc::new(Refusing(ObjectError::refused(why)))
+pub fn refusing(why: String) -> Store {
+    Store::without_retries(Arc::new(Refusing(ObjectError::refused(why))))
 }
 
 #[derive(Debug)]
 struct Refusing(ObjectError);
 
 #[async_trait]
-impl ObjectStore for Refusing {
-    async fn put_body(&self, _: &str, _: Body) -> Result<(), ObjectError> {
+impl Backend for Refusing {
+    async fn put(&self, _: &str, _: Body, _: PutMode) -> Result<Put, ObjectError> {
         Err(self.0.clone())
     }
 
-    async fn get(&self, _: &str) -> Result<Bytes, ObjectError> {
-        Err(self.0.clone())
-    }
-
-    async fn get_range(&self, _: &str, _: Range<u64>) -> Result<Bytes, ObjectError> {
+    async fn get(&self, _: &str, _: Option<Range<u64>>) -> Result<Bytes, ObjectError> {
         Err(self.0.clone())
     }
 
@@ -32,11 +29,19 @@ impl ObjectStore for Refusing {
         Err(self.0.clone())
     }
 
-    async fn delete(&self, _: &str) -> Result<(), ObjectError> {
+    async fn list_page(&self, _: &str, _: Option<&PageToken>) -> Result<Page, ObjectError> {
         Err(self.0.clone())
     }
 
-    async fn list(&self, _: &str) -> Result<Vec<(String, u64)>, ObjectError> {
+    async fn delete(&self, _: &[String]) -> Result<Option<NotDeleted>, ObjectError> {
+        Err(self.0.clone())
+    }
+
+    async fn copy(&self, _: &str, _: &str) -> Result<(), ObjectError> {
+        Err(self.0.clone())
+    }
+
+    async fn prepare(&self) -> Result<(), ObjectError> {
         Err(self.0.clone())
     }
 }

@@ -8,7 +8,7 @@
 use crate::object::backend::kinds;
 use crate::object::open::{open, settings_of};
 use crate::object::settings::{ATOMIC_PUTS, Settings};
-use crate::object::{Cause, ObjectError, http};
+use crate::object::{Cause, ObjectError, Store, http};
 use bytes::Bytes;
 use holdfast_common::random;
 use holdfast_proto::pb;
@@ -91,7 +91,8 @@ impl Probe<'_> {
     async fn put(&self, storage: &pb::Storage, transit: Transit) -> Result<(), ObjectError> {
         let (mut settings, _) = settings_of(storage).map_err(ObjectError::refused)?;
         settings.connector.damages_puts = transit == Transit::Damaged;
-        let store = kinds::open(&settings).map_err(ObjectError::refused)?.into_store(&settings, self.prefix);
+        let backend = kinds::open(&settings).map_err(ObjectError::refused)?.into_backend(&settings, self.prefix);
+        let store = Store::without_retries(backend);
         let answer = tokio::time::timeout(REQUEST_MAX, store.put(&self.key, Bytes::from_static(BODY))).await;
         answer.map_err(|_| ObjectError::unavailable("no answer in time"))?
     }

@@ -1,9 +1,5 @@
 //! Pure: the body of a request that deletes many objects, and its reply. The status of the reply is a success even if
 //! no object was deleted.
-//!
-//! S3 deletes up to 256 objects in one request, and only those that fail are retried. The client switches to single
-//! deletions if the store refuses three batches in a row while single deletions work. So an outage does not cause that
-//! switch.
 
 use super::classify::Intent;
 use super::reply::Reply;

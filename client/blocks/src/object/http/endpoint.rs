@@ -11,6 +11,7 @@ use super::transport;
 use super::wire::{Connector, OwnRequest};
 use crate::codec::base64;
 use crate::object::policy::backoff::RetryPolicy;
+use crate::object::sizes::PAGE_BYTES;
 use crate::object::{Cause, ObjectError};
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
@@ -23,8 +24,6 @@ use reqwest::Method;
 use std::sync::Arc;
 use url::Url;
 
-/// A page of a listing gets as much time as this many bytes, because the server may have to collect it.
-const PAGE_BYTES: u64 = 8 << 20;
 /// Objects in one batch, by the limits of the stores.
 const S3_BATCH_MAX: usize = 1000;
 const AZURE_BATCH_MAX: usize = 256;
@@ -78,7 +77,7 @@ impl Endpoint {
         self.dialect != Dialect::Webdav
     }
 
-    /// One page of the keys that begin with `prefix`. A page that fails is repeated, and the listing goes on from it.
+    /// One attempt to get a page of the keys that begin with `prefix`.
     pub async fn list_page(&self, prefix: &str, token: Option<&str>) -> Result<Page, ObjectError> {
         let prefix = Some(prefix).filter(|prefix| !prefix.is_empty());
         let query: &[_] = match self.dialect {
@@ -97,7 +96,7 @@ impl Endpoint {
         Ok(page)
     }
 
-    /// What a collection of WebDAV has, and the collection itself. None: it does not exist.
+    /// The same for what a collection of WebDAV has, and the collection itself. None: it does not exist.
     pub async fn list_collection(&self, collection: &Path) -> Result<Option<Page>, ObjectError> {
         let method = Method::from_bytes(b"PROPFIND").unwrap_or_default();
         let mut find = request(method, &self.url_of(collection), OwnRequest::Listing, String::new())?;
@@ -106,19 +105,26 @@ impl Endpoint {
     }
 
     async fn list(&self, request: HttpRequest) -> Result<Option<Page>, ObjectError> {
-        // The request for credentials has retries of its own, and its error must not be hidden by a timeout of ours.
-        self.sign(request.clone()).await?;
-        let page = self.policy.retry(None, "list", request.uri().path(), PAGE_BYTES, || self.send(request.clone()));
         let unreadable = |why| ObjectError::refused(format!("the store's listing cannot be read: {why}"));
-        page.await?.map(|page| listing::parse(&page).map_err(unreadable)).transpose()
+        self.send(request).await?.map(|page| listing::parse(&page).map_err(unreadable)).transpose()
     }
 
-    /// How many objects `delete_batch` takes. None: the server has no batches.
-    pub fn batch_max(&self) -> Option<usize> {
+    /// Repeats a request for a page of a listing, where no `Store` does that.
+    pub async fn retry_listing<T, Fut>(&self, attempt_once: impl FnMut() -> Fut + Send) -> Result<T, ObjectError>
+    where
+        Fut: Future<Output = Result<T, ObjectError>> + Send,
+    {
+        // The request for credentials has retries of its own, and its error must not be hidden by a timeout of ours.
+        self.sign(request(Method::GET, &self.url, OwnRequest::Listing, String::new())?).await?;
+        self.policy.retry(None, "list", self.url.path(), PAGE_BYTES, attempt_once).await
+    }
+
+    /// How many objects one request deletes.
+    pub fn batch_max(&self) -> usize {
         match self.dialect {
-            Dialect::S3 => Some(S3_BATCH_MAX),
-            Dialect::Azure => Some(AZURE_BATCH_MAX),
-            Dialect::Google | Dialect::Webdav => None,
+            Dialect::S3 => S3_BATCH_MAX,
+            Dialect::Azure => AZURE_BATCH_MAX,
+            Dialect::Google | Dialect::Webdav => 1,
         }
     }
 

@@ -46,7 +46,6 @@ pub struct Habits {
     blocks: OnceLock<String>,
     has_warned: AtomicBool,
     ignores_ranges: AtomicBool,
-    refuses_bulk_deletes: AtomicBool,
     /// The region of the bucket, if requests are signed for another one.
     pub other_region: OnceLock<String>,
     /// Replies that have asked to slow down.
@@ -158,14 +157,6 @@ impl Habits {
 
     pub fn busy_count(&self) -> u64 {
         self.busy.load(Relaxed)
-    }
-
-    pub fn notice_refused_bulk_delete(&self) {
-        self.refuses_bulk_deletes.store(true, Relaxed);
-    }
-
-    pub fn refuses_bulk_deletes(&self) -> bool {
-        self.refuses_bulk_deletes.load(Relaxed)
     }
 
     pub fn loses_objects(&self) -> bool {

@@ -139,7 +139,7 @@ impl Wire {
     }
 
     /// Whether a refusal of this request is retried unless it is the store's own. For the objects of a volume,
-    /// `RetryStore` decides that, after `rotation` has tried new credentials.
+    /// `Store` decides that, after it has tried new credentials.
     fn doubts(&self, request: &HttpRequest) -> bool {
         let is_decided_here = is_listing(request) || !self.own.habits.has_blocks();
         is_decided_here && self.own.refusals.need_proof() && self.witness(request).is_some()
@@ -155,7 +155,7 @@ impl Wire {
         })
     }
 
-    /// Whether `Refusals` decides about this failure here, because no `RetryStore` above does. `check_origin` has
+    /// Whether `Refusals` decides about this failure here, because no `Store` above does. `check_origin` has
     /// examined all other refusals.
     fn may_be_outage(&self, request: &HttpRequest, cause: Cause) -> bool {
         if cause.is_before_store() {

@@ -1,7 +1,8 @@
 //! Conditions: whether a store takes conditional puts. Each put of a block has the condition, until the store has shown
 //! that it refuses such puts and takes plain ones.
 
-use crate::object::{Body, Cause, ObjectError, ObjectStore};
+use super::access::Access;
+use crate::object::{Body, Cause, ObjectError, Put, PutMode};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 /// After so many refusals in a row, no condition is sent any more.
@@ -25,8 +26,8 @@ pub struct Attempts {
 impl Attempts {
     /// Whether an earlier attempt has left an object. A store may refuse a condition by closing the connection while
     /// the body is sent, and then no retry would ever get an answer.
-    pub async fn find_object(&self, store: &dyn ObjectStore, key: &str) -> bool {
-        self.may_have_stored.swap(true, Relaxed) && !self.owns_object.load(Relaxed) && store.head(key).await.is_ok()
+    pub async fn find_object(&self, access: &Access, key: &str) -> bool {
+        self.may_have_stored.swap(true, Relaxed) && !self.owns_object.load(Relaxed) && access.head(key).await.is_ok()
     }
 }
 
@@ -36,24 +37,18 @@ impl Conditions {
         self.refusals.load(Relaxed) < REFUSALS_MAX && !attempts.owns_object.load(Relaxed)
     }
 
-    /// One attempt. False: the key has an object, which stays.
-    pub async fn put(
-        &self,
-        store: &dyn ObjectStore,
-        key: &str,
-        body: &Body,
-        attempts: &Attempts,
-    ) -> Result<bool, ObjectError> {
-        let plain = async || store.put_body(key, body.clone()).await.map(|()| true);
+    /// One attempt.
+    pub async fn put(&self, access: &Access, key: &str, body: &Body, attempts: &Attempts) -> Result<Put, ObjectError> {
+        let plain = || access.put(key, body, PutMode::Replace);
         if !self.applies_to(attempts) {
             attempts.may_have_stored.store(false, Relaxed);
             return plain().await;
         }
-        let result = match store.put_block(key, body.clone(), None).await {
-            Ok(is_new) => {
+        let result = match access.put(key, body, PutMode::CreateInPlace).await {
+            Ok(put) => {
                 self.refusals.store(0, Relaxed);
                 self.have_worked.store(true, Relaxed);
-                Ok(is_new)
+                Ok(put)
             }
             Err(failure) if self.may_be_about_condition(&failure) => {
                 plain().await.inspect(|_| _ = self.refusals.fetch_add(1, Relaxed))

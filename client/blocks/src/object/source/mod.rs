@@ -11,7 +11,7 @@ use super::open::{self, settings_of};
 use super::permissions::Permissions;
 use super::policy::rates::Rates;
 use super::policy::refusals::Refusals;
-use super::retry::Requests;
+use super::policy::requests::Requests;
 use super::{ObjectError, Priority, aside};
 use bytes::Bytes;
 use futures::FutureExt;
@@ -38,12 +38,12 @@ const MARKER_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Source {
     url: String,
     kind: String,
-    backend: Backend,
+    location: Location,
     requests: Requests,
     refusals: Arc<Refusals>,
 }
 
-enum Backend {
+enum Location {
     Directory(Arc<Path>),
     Server(Box<Server>),
 }
@@ -73,16 +73,16 @@ impl Source {
     ) -> Result<Source, ClientError> {
         let (mut settings, requests_max) = settings_of(storage)?;
         settings.connector.refusals = Arc::new(refusals);
-        let backend = match storage.kind.as_str() {
-            "file" => Backend::Directory(open::directory(&storage.url)?.into()),
-            _ => Backend::Server(Box::new(Server::new(kinds::open(&settings)?, settings.cleaner()))),
+        let location = match storage.kind.as_str() {
+            "file" => Location::Directory(open::directory(&storage.url)?.into()),
+            _ => Location::Server(Box::new(Server::new(kinds::open(&settings)?, settings.cleaner()))),
         };
-        let requests = Requests::new(settings.connector.policy, requests_max, rates);
+        let requests = Requests::new(Some(settings.connector.policy), requests_max, rates);
         let refusals = settings.connector.refusals;
-        Ok(Source { url: storage.url.clone(), kind: storage.kind.clone(), backend, requests, refusals })
+        Ok(Source { url: storage.url.clone(), kind: storage.kind.clone(), location, requests, refusals })
     }
 
-    /// As `ObjectStore::trust_settings`.
+    /// As `Store::trust_settings`.
     pub(crate) fn trust_settings(&self) {
         self.refusals.trust_settings();
     }
@@ -118,9 +118,9 @@ impl Source {
     ) -> Result<Bytes, ObjectError> {
         checked(&origin.key)?;
         let read = || async {
-            match &self.backend {
-                Backend::Server(server) => server.read(origin, range.clone()).await,
-                Backend::Directory(top) => {
+            match &self.location {
+                Location::Server(server) => server.read(origin, range.clone()).await,
+                Location::Directory(top) => {
                     let (top, origin, range) = (top.clone(), origin.clone(), range.clone());
                     aside(move || directory::read(&top, &origin, range)).await?
                 }
@@ -137,7 +137,7 @@ impl Source {
 
     /// Those of a file or folder in a directory. None: it is gone, or the source is no directory.
     pub async fn permissions(&self, key: &Bytes) -> Result<Option<Permissions>, ObjectError> {
-        let Backend::Directory(top) = &self.backend else { return Ok(None) };
+        let Location::Directory(top) = &self.location else { return Ok(None) };
         checked(key)?;
         let (top, key) = (top.clone(), key.clone());
         aside(move || directory::permissions(&top, &key)).await?
@@ -145,7 +145,7 @@ impl Source {
 
     /// The permissions of the source's directory, and then of each one above it. Empty if it is no directory.
     pub async fn way(&self) -> Result<Vec<Permissions>, ObjectError> {
-        let Backend::Directory(top) = &self.backend else { return Ok(Vec::new()) };
+        let Location::Directory(top) = &self.location else { return Ok(Vec::new()) };
         let top = top.clone();
         aside(move || directory::way_to(&top)).await?
     }
@@ -153,7 +153,7 @@ impl Source {
     /// What other tools have noted in a folder marker that may not exist. There is only one attempt, because servers
     /// that keep objects in a filesystem fail at the name of a directory.
     pub async fn describe_marker(&self, key: &Bytes) -> Option<Posix> {
-        let Backend::Server(server) = &self.backend else { return None };
+        let Location::Server(server) = &self.location else { return None };
         checked(key).ok()?;
         let (entry, RawHeaders(said)) = tokio::time::timeout(MARKER_TIMEOUT, server.look(key)).await.ok()?.ok()??;
         Some(headers::posix(&said, entry.size))
@@ -163,9 +163,9 @@ impl Source {
     pub async fn describe(&self, key: &Bytes) -> Result<Option<(Entry, Posix)>, ObjectError> {
         checked(key)?;
         let look = || async {
-            match &self.backend {
-                Backend::Server(server) => server.look(key).await,
-                Backend::Directory(top) => {
+            match &self.location {
+                Location::Server(server) => server.look(key).await,
+                Location::Directory(top) => {
                     let (top, key) = (top.clone(), key.clone());
                     Ok(aside(move || directory::look(&top, key)).await??.map(|entry| (entry, RawHeaders::default())))
                 }
@@ -181,16 +181,16 @@ impl Source {
 
     /// Object stores list by the bytes of the keys. Directories and WebDAV have no order.
     pub fn list(&self) -> Listing<'_> {
-        Listing(match &self.backend {
-            Backend::Directory(top) => Walk::Directory(Some(directory::Walk::new(top.clone()))),
-            Backend::Server(server) => Walk::Server(server.walk()),
+        Listing(match &self.location {
+            Location::Directory(top) => Walk::Directory(Some(directory::Walk::new(top.clone()))),
+            Location::Server(server) => Walk::Server(server.walk()),
         })
     }
 
     /// The same. A bucket leaves out the keys that do not begin with `prefix`, which need not end with a slash.
     pub fn list_narrowed(&self, prefix: &str) -> Listing<'_> {
-        match &self.backend {
-            Backend::Server(server) if self.is_bucket() => Listing::of_server(server, prefix),
+        match &self.location {
+            Location::Server(server) if self.is_bucket() => Listing::of_server(server, prefix),
             _ => self.list(),
         }
     }

@@ -118,14 +118,17 @@ impl Server {
     /// A page of a bucket, and the token of the next one.
     async fn page(&self, folder: &str, token: &str) -> Result<(Vec<Entry>, Vec<String>), ObjectError> {
         let token = Some(token).filter(|token| !token.is_empty());
-        let Page { entries, next } = self.opened.endpoint.list_page(&format!("{}{folder}", self.prefix), token).await?;
+        let prefix = format!("{}{folder}", self.prefix);
+        let endpoint = &self.opened.endpoint;
+        let Page { entries, next } = endpoint.retry_listing(|| endpoint.list_page(&prefix, token)).await?;
         Ok((self.below(&self.prefix, entries)?, next.into_iter().collect()))
     }
 
     /// A directory of WebDAV, and the directories in it.
     async fn collection(&self, dir: &str) -> Result<(Vec<Entry>, Vec<String>), ObjectError> {
         let path = self.path(dir.as_bytes())?;
-        let entries = match self.opened.endpoint.list_collection(&path).await? {
+        let endpoint = &self.opened.endpoint;
+        let entries = match endpoint.retry_listing(|| endpoint.list_collection(&path)).await? {
             Some(page) => page.entries,
             None if dir.is_empty() => return Err(ObjectError::new(Cause::Missing, dir)),
             // Somebody has just removed it.

@@ -11,13 +11,14 @@
 use super::link::Link;
 use super::machine::Machine;
 use super::process::{self, File, Process, Result};
-use super::uplink::Uplink;
-use crate::cluster::{Cluster, Session, SlowStore};
+use crate::cluster::{Cluster, Session};
 use crate::dice::{self, below, one_in, pick};
+use crate::store::Uplink;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::channel::mpsc::{UnboundedSender, unbounded};
 use futures::future::{join, join_all};
+use holdfast_blocks::object::MemoryStore;
 use holdfast_common::error::ClientError;
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::LockMode;
@@ -48,9 +49,9 @@ struct World<'a> {
 
 pub async fn run() {
     let cluster = Cluster::start(0);
-    let store = Arc::new(SlowStore::default());
+    let store = Arc::new(MemoryStore::default());
     let start = |_| {
-        let uplink = Uplink::new(store.clone(), Duration::from_millis(pick(&[0, 300, 3_000])));
+        let uplink = Uplink::slow(store.clone(), Duration::from_millis(pick(&[0, 300, 3_000])));
         Machine::start(Link::new(&cluster, Session::open(&cluster)), uplink, !one_in(4))
     };
     let machines: Vec<_> = (0..2 + below(2)).map(start).collect();

@@ -1,9 +1,9 @@
 //! A mount as its kernel sees it: numbered requests, interrupts, and servers that replace each other.
 
 use super::link::Link;
-use super::uplink::Uplink;
 use crate::server::copy_notes;
-use holdfast_data::{DataConfig, testing};
+use crate::store::Uplink;
+use holdfast_data::{Data, DataConfig};
 use holdfast_notes::kinds;
 use holdfast_vfs::interrupt::{Interrupts, Waiter};
 use holdfast_vfs::process::Lives;
@@ -63,7 +63,7 @@ pub struct Machine {
 
 fn start_server(link: Link, uplink: Arc<Uplink>, leases: bool, deaths: Deaths) -> Arc<Vfs<Link>> {
     let link = Arc::new(link);
-    let data = testing::data(link.clone(), uplink, DataConfig::default());
+    let data = Data::new(link.clone(), uplink.blocks(), DataConfig::default());
     let mut options = VfsOptions::default();
     options.leases = leases;
     let vfs = Vfs::new(link, data, options);

@@ -13,11 +13,11 @@ mod link;
 mod machine;
 mod process;
 mod program;
-mod uplink;
 
 use crate::cluster::{Cluster, Session};
 use crate::dice::{self, below, one_in, pick};
 use crate::server::NAME;
+use crate::store::Uplink;
 use futures::future::{join, join_all};
 use holdfast_common::{HasIno, Ino};
 use holdfast_meta::{MetaApi, own_creds};
@@ -30,7 +30,6 @@ use machine::Machine;
 use program::{EIO, Program};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
-use uplink::Uplink;
 
 const ROUNDS: usize = 5;
 /// All times are those of the simulated clock.
@@ -42,7 +41,7 @@ pub async fn run() {
     let judge = Session::open(&cluster);
     let create = pb::CreateOp { parent: ROOT_INO, name: NAME, mode: 0o644, ..Default::default() };
     let ino = judge.mutate(&own_creds(), create).await.expect("creates").reply.attr.expect("has attributes").ino();
-    let uplink = || Uplink::new(Default::default(), Duration::ZERO);
+    let uplink = || Uplink::slow(Default::default(), Duration::ZERO);
     let start = |_| Machine::start(Link::new(&cluster, Session::open(&cluster)), uplink(), !one_in(4));
     let machines: Vec<_> = (0..1 + below(3)).map(start).collect();
     let kind = pick(&[LockKind::Flock, LockKind::Range]);

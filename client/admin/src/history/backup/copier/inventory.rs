@@ -10,7 +10,7 @@ use crate::spill::{self, Sortable, Sorted, Spill, halves, joined};
 use crate::volume::objects::pages;
 use holdfast_blocks::codec::sums;
 use holdfast_blocks::keys::{BLOCKS_PREFIX, BlockName};
-use holdfast_blocks::object::ObjectStore;
+use holdfast_blocks::object::{Object, Store};
 use holdfast_blocks::{Bucket, Listed};
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
@@ -108,18 +108,17 @@ impl<'a> Inventory<'a> {
     pub async fn list(
         settings: &pb::VolumeSettings,
         bucket: &'a Bucket,
-        replica_settings: &pb::VolumeSettings,
-        replica: &dyn ObjectStore,
+        replica: &Store,
         operator: &dyn Operator,
     ) -> Result<Inventory<'a>, ClientError> {
         let progress = operator.stage("listing objects", None);
         let mut are_plain = true;
         let mut in_replica = Spill::one_of(SORTS);
         let mut in_primary = Spill::one_of(SORTS);
-        let entries = |page: Vec<(String, u64)>| {
+        let entries = |page: Vec<Object>| {
             progress.advance(page.len() as u64);
-            page.into_iter().filter_map(|(key, number)| match bucket.recognise(key, number) {
-                Listed::Block(block, _) => Some(Entry { block, number }),
+            page.into_iter().filter_map(|Object { key, size, .. }| match bucket.recognise(key, size) {
+                Listed::Block(block, _) => Some(Entry { block, number: size }),
                 Listed::Other(..) => None,
             })
         };
@@ -128,12 +127,12 @@ impl<'a> Inventory<'a> {
             in_replica.push(entry)
         };
         let take_page = async |page| entries(page).try_for_each(&mut take);
-        pages::each((replica_settings, replica), BLOCKS_PREFIX, take_page).await?;
+        pages::each(replica, BLOCKS_PREFIX, take_page).await?;
         if !are_plain {
             let take = async |page| {
                 entries(page).filter(|it| !bucket.is_plain(it.block)).try_for_each(|it| in_primary.push(it))
             };
-            pages::each((settings, &**bucket.objects()), BLOCKS_PREFIX, take).await?;
+            pages::each(bucket.objects(), BLOCKS_PREFIX, take).await?;
         }
         let block_bytes = settings.block_size.max(1);
         Ok(Inventory { bucket, block_bytes, in_replica, in_primary, needs: Spill::one_of(SORTS), revivable: None })

@@ -3,10 +3,9 @@
 
 use crate::volume::objects::marker::{self, Markers};
 use bytes::Bytes;
-use holdfast_blocks::object::ObjectStore;
+use holdfast_blocks::object::Store;
 use holdfast_common::error::ClientError;
 use holdfast_volume::layers::owner::Guard;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const TEXT: &[u8] = b"The name of this object ends with the id of the Holdfast cluster that writes to this replica.\n";
@@ -16,7 +15,7 @@ const POLL: Duration = Duration::from_secs(1);
 
 pub struct Seat {
     /// Has the volume's prefix in the replica.
-    store: Arc<dyn ObjectStore>,
+    store: Store,
     /// The key of the replica's own marker.
     marker: String,
     pub key: String,
@@ -35,7 +34,7 @@ fn occupied() -> ClientError {
 }
 
 impl Seat {
-    pub fn new(store: Arc<dyn ObjectStore>, marker: String, cluster: &str) -> Seat {
+    pub fn new(store: Store, marker: String, cluster: &str) -> Seat {
         Seat { store, key: format!("{marker}-{cluster}"), marker }
     }
 
@@ -77,7 +76,7 @@ impl Seat {
         let mut keys = Markers::in_store(self.store.clone()).await?.keys;
         let has_own = keys.contains(&self.key);
         // A store may list a new object late.
-        if !keys.contains(&self.marker) && !marker::exists(&*self.store, &self.marker).await? {
+        if !keys.contains(&self.marker) && !marker::exists(&self.store, &self.marker).await? {
             if has_own {
                 self.store.delete(&self.key).await?;
             }

@@ -120,10 +120,10 @@ impl<'a> SyncPass<'a> {
         let seat = Seat::new(markers.clone(), marker::key(&settings, heartbeats.replica.id), &job.cluster);
         let fence = Fence::new(markers, seat.key.clone());
         let guard = Guard::new(job.meta.clone(), &settings, primary.objects().clone());
-        let transfer = Transfer::new(job, in_flight, primary, fence.around(open()?, heartbeats.rate.clone()));
+        let transfer = Transfer::new(job, in_flight, primary, fence.around(&open()?, heartbeats.rate.clone()));
         let keys = job.keys.for_backup(&settings)?;
         let mut backups = Backups::open_rotating(&storage, &settings.name, keys, Some(&credentials()))?;
-        backups.store = fence.around(backups.store, heartbeats.rate.clone());
+        backups.store = fence.around(&backups.store, heartbeats.rate.clone());
         let has_advanced = Notify::new();
         Ok(SyncPass {
             job,
@@ -272,9 +272,7 @@ impl<'a> SyncPass<'a> {
             let made = later.backup.made();
             return Err(ClientError::Failed(format!("the replica has a backup of {made}: check this machine's clock")));
         }
-        let replica_settings = settings_in(settings, &self.replica);
-        let mut inventory =
-            Inventory::list(settings, &transfer.primary, &replica_settings, &*transfer.replica, &*job.operator).await?;
+        let mut inventory = Inventory::list(settings, &transfer.primary, &transfer.replica, &*job.operator).await?;
         let listed = self.heartbeats.send().await?;
         let request = pb::DumpRequest { volume: settings.name.clone(), follow, positions: true, ..Default::default() };
         let on_frame = |frame: &mut pb::DumpFrame| {
@@ -427,7 +425,7 @@ impl<'a> SyncPass<'a> {
         let mut unnamed = unnamed.unwrap_or_default().sorted()?;
         let mut all = all.sorted()?;
         let mut left = Spill::one_of(2);
-        let mut deletion = Deletion::new(&*self.transfer.replica, permit, &*self.job.operator);
+        let mut deletion = Deletion::new(&self.transfer.replica, permit, &*self.job.operator);
         while let Some(page) = all.page().await? {
             let mut keys = Vec::new();
             for entry in page {

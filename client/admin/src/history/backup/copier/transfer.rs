@@ -9,14 +9,13 @@ use super::inventory::is_complete;
 use crate::history::backup::Job;
 use crate::history::backup::needs::NeededBlock;
 use futures::{Stream, StreamExt, TryStreamExt};
-use holdfast_blocks::object::{Extent, ObjectError, ObjectStore, Priority};
+use holdfast_blocks::object::{Extent, ObjectError, Priority, Store};
 use holdfast_blocks::{BlockError, Bucket, Flaw};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_proto::slice_id;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, sleep};
@@ -64,7 +63,7 @@ pub struct Transfer<'a> {
     job: &'a Job,
     in_flight: &'a InFlightLimit,
     pub primary: Bucket,
-    pub replica: Arc<dyn ObjectStore>,
+    pub replica: Store,
     /// The volume's sessions, and when they were asked for.
     sessions: Mutex<Option<(Instant, BTreeSet<u64>)>>,
     /// Blocks that their writers have not uploaded, by slice. They are retried in the background.
@@ -76,12 +75,7 @@ pub struct Transfer<'a> {
 }
 
 impl<'a> Transfer<'a> {
-    pub fn new(
-        job: &'a Job,
-        in_flight: &'a InFlightLimit,
-        primary: Bucket,
-        replica: Arc<dyn ObjectStore>,
-    ) -> Transfer<'a> {
+    pub fn new(job: &'a Job, in_flight: &'a InFlightLimit, primary: Bucket, replica: Store) -> Transfer<'a> {
         Transfer {
             job,
             in_flight,
@@ -264,12 +258,12 @@ impl<'a> Transfer<'a> {
     }
 
     async fn find(&self, NeededBlock { block, .. }: NeededBlock, key: &str) -> Result<Found, ObjectError> {
-        let size_in = async |store: &dyn ObjectStore| match store.head(key).await {
+        let size_in = async |store: &Store| match store.head(key).await {
             Err(ObjectError::NotFound(_)) => Ok(None),
             size => size.map(Some),
         };
-        let Some(size) = size_in(&*self.replica).await? else { return Ok(Found::Nothing) };
-        let in_primary = if self.primary.is_plain(block) { None } else { size_in(&**self.primary.objects()).await? };
+        let Some(size) = size_in(&self.replica).await? else { return Ok(Found::Nothing) };
+        let in_primary = if self.primary.is_plain(block) { None } else { size_in(self.primary.objects()).await? };
         Ok(if is_complete(&self.primary, block, size, in_primary) { Found::Whole } else { Found::Shorter })
     }
 }

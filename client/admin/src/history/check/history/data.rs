@@ -77,7 +77,7 @@ impl BucketCheck<'_> {
     }
 
     async fn list_blocks(&self) -> Result<Listing, ClientError> {
-        Listing::new(list(&self.settings, &self.holder.bucket, self.volume.operator, |_| ()).await?)
+        Listing::new(list(&self.holder.bucket, self.volume.operator, |_| ()).await?)
     }
 
     /// Returns what is wrong with a block, unless it was repaired.

@@ -1,10 +1,11 @@
 //! One check for each thing that Holdfast assumes of a store. Each has a folder of its own, so one failure hides no
 //! other.
 
-use super::{Trial, Verdict, noise, speed, wrong};
+use super::{Trial, Verdict, speed};
 use crate::codec::sums;
+use crate::object::checks::steps::{self, LEN, is_gone, noise, same, wrong};
 use crate::object::export::{Mark, PART_BYTES};
-use crate::object::{Cause, DELETE_ALL_MAX, Extent, ObjectError, Priority, open};
+use crate::object::{Cause, DELETE_ALL_MAX, ObjectError, Priority, open};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -14,8 +15,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// More than one packet, but almost free.
-const LEN: usize = 100_000;
 /// Options of S3 with which a store may take a put that it has refused.
 const REMEDIES: [(&str, &str); 3] = [("checksum", "none"), ("unsigned_payload", "false"), ("unsigned_payload", "true")];
 /// Names with the signs that URLs, XML and signatures use for other things.
@@ -81,19 +80,15 @@ pub fn bucket_settings(trial: &Trial) -> Verdict {
     if trial.habits.loses_objects() { Err(wrong(warnings.unwrap_or_default())) } else { Ok(warnings) }
 }
 
-fn same(got: &[u8], expected: &[u8]) -> Result<(), ObjectError> {
-    if got == expected { Ok(()) } else { Err(wrong("the store returns other bytes than were put last")) }
-}
-
 /// Puts an object, and reads it at once.
 async fn stored(trial: &Trial, key: &str, bytes: Bytes) -> Result<(), ObjectError> {
     trial.put(key, bytes.clone()).await?;
-    match trial.store.read(key, Extent::Whole { len: bytes.len() as u64 }, Priority::Demand).await {
+    match steps::has_bytes(&trial.store, key, &bytes).await {
         Err(ObjectError::NotFound(_)) => {
             trial.advise("--option verify_puts=true");
             Err(wrong("the store has reported success, but does not have the object"))
         }
-        got => same(&got?, &bytes),
+        checked => checked,
     }
 }
 
@@ -104,36 +99,17 @@ async fn overwrite(trial: &Trial) -> Verdict {
 
 async fn head(trial: &Trial) -> Verdict {
     trial.put("head/a", noise(LEN)).await?;
-    match trial.store.head("head/a").await? {
-        size if size == LEN as u64 => Ok(None),
-        size => Err(wrong(format!("an object of {LEN} bytes is said to have {size}"))),
-    }
+    steps::has_size(&trial.store, "head/a", LEN).await.map(|()| None)
 }
 
 async fn range(trial: &Trial) -> Verdict {
     let bytes = noise(LEN);
     trial.put("range/a", bytes.clone()).await?;
-    for (start, end) in [(0, 1), (4_000, 70_001), (LEN - 10, LEN + 10)] {
-        same(&trial.store.get_range("range/a", start as u64..end as u64).await?, &bytes[start..end.min(LEN)])?;
-    }
-    Ok(None)
-}
-
-async fn is_gone(trial: &Trial, key: &str) -> Result<(), ObjectError> {
-    for answer in [trial.store.get(key).await.map(drop), trial.store.head(key).await.map(drop)] {
-        match answer {
-            Err(ObjectError::NotFound(_)) => {}
-            Ok(()) => return Err(wrong("an object that should not exist can be read")),
-            Err(error) => {
-                return Err(wrong(format!("{error} (S3 reports missing objects only to those who may list)")));
-            }
-        }
-    }
-    Ok(())
+    steps::honours_ranges(&trial.store, "range/a", &bytes).await.map(|()| None)
 }
 
 async fn missing(trial: &Trial) -> Verdict {
-    is_gone(trial, "missing/a").await?;
+    is_gone(&trial.store, "missing/a").await?;
     trial.store.delete("missing/a").await?;
     // A cache must not remember that it was missing.
     stored(trial, "missing/a", noise(1)).await.map(|()| None)
@@ -181,7 +157,7 @@ async fn long_listing(trial: &Trial) -> Verdict {
 async fn delete(trial: &Trial) -> Verdict {
     trial.put("delete/a", noise(1)).await?;
     trial.store.delete("delete/a").await?;
-    is_gone(trial, "delete/a").await.map(|()| None)
+    is_gone(&trial.store, "delete/a").await.map(|()| None)
 }
 
 async fn bulk_delete(trial: &Trial) -> Verdict {
@@ -193,8 +169,8 @@ async fn bulk_delete(trial: &Trial) -> Verdict {
         trial.put(key, noise(1)).await?;
     }
     trial.store.delete_all(&keys).await?;
-    let gone = is_gone(trial, ends[0]).await.and(is_gone(trial, ends[1]).await);
-    let is_refused = trial.habits.refuses_bulk_deletes();
+    let gone = is_gone(&trial.store, ends[0]).await.and(is_gone(&trial.store, ends[1]).await);
+    let is_refused = trial.store.has_refused_batch();
     if (is_refused || gone.is_err()) && trial.storage.kind == "s3" {
         trial.advise("--option disable_bulk_delete=true");
     }

@@ -4,17 +4,18 @@
 mod checks;
 mod speed;
 
+use super::steps::{self, Listed, noise, wrong};
 use super::tuning;
 use crate::object::export::{self, Buffers, PART_BYTES, Seal, Target};
 use crate::object::folders::Folders;
 use crate::object::http::cleaner::Cleaner;
 use crate::object::http::habits::Habits;
 use crate::object::open::{open_watched, settings_of};
-use crate::object::policy::pending::delete_each;
 use crate::object::policy::refusals::Refusals;
 use crate::object::source::Source;
-use crate::object::{DELETE_ALL_MAX, ObjectError, ObjectStore, aside, open};
+use crate::object::{DELETE_ALL_MAX, ObjectError, Store, aside, open};
 use bytes::Bytes;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_proto::pb;
@@ -22,14 +23,11 @@ use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::Duration;
 
 pub use speed::Speed;
 
 /// How long a request is retried, unless the options say otherwise. A person waits.
 const DEADLINE_MS: u64 = 10_000;
-/// Pauses before each look at a listing. Their sum is how long a listing may lag.
-const LISTED_WITHIN_MS: [u64; 5] = [0, 100, 400, 1500, 3000];
 
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
@@ -77,7 +75,7 @@ pub struct Trial {
     storage: pb::Storage,
     /// Without slashes.
     prefix: String,
-    store: Arc<dyn ObjectStore>,
+    store: Store,
     /// The same objects, as an import and an export see them.
     source: Source,
     target: Arc<dyn Target>,
@@ -187,17 +185,16 @@ impl Trial {
     }
 
     /// Waits until a listing is as it should be. Returns whether it was late.
-    async fn lists(&self, prefix: &str, expected: &BTreeSet<(String, u64)>) -> Result<bool, ObjectError> {
-        let mut listed = BTreeSet::new();
-        for pause_ms in LISTED_WITHIN_MS {
-            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-            listed = self.store.list(prefix).await?.into_iter().collect();
-            if listed == *expected {
-                return Ok(pause_ms > 0);
+    async fn lists(&self, prefix: &str, expected: &Listed) -> Result<bool, ObjectError> {
+        let is_expected = |listed: &Listed| {
+            let missing = expected.difference(listed).count();
+            let more = listed.difference(expected).count();
+            if missing + more == 0 {
+                return Ok(());
             }
-        }
-        let (missing, more) = (expected.difference(&listed).count(), listed.difference(expected).count());
-        Err(wrong(format!("the listing lacks {missing} of {} objects, and has {more} others", expected.len())))
+            Err(wrong(format!("the listing lacks {missing} of {} objects, and has {more} others", expected.len())))
+        };
+        steps::await_listing(&self.store, prefix, is_expected).await
     }
 
     async fn remove_written(&self) -> Result<(), ObjectError> {
@@ -228,21 +225,11 @@ impl Trial {
         self.remove_written().await?;
         if self.storage.kind != "file" {
             // A store may report a bulk delete that it has not done.
-            let left: Vec<String> = self.store.list("").await?.into_iter().map(|(key, _)| key).collect();
-            delete_each(&*self.store, &crate::object::PendingDeletes::new(&left)).await?;
+            let left = self.store.list("").await?;
+            let deletions = stream::iter(&left).map(Ok);
+            deletions.try_for_each_concurrent(self.plan.at_once, |(key, _)| self.store.delete(key)).boxed().await?;
             self.lists("", &BTreeSet::new()).await?;
         }
         Ok(())
     }
-}
-
-fn wrong(what: impl std::fmt::Display) -> ObjectError {
-    ObjectError::refused(what)
-}
-
-/// Bytes that no store can compress.
-fn noise(len: usize) -> Bytes {
-    let mut bytes = vec![0; len];
-    random::fill(&mut bytes);
-    bytes.into()
 }

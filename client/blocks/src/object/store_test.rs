@@ -1,8 +1,8 @@
 //! Tests of the retries.
 
 use super::*;
-use crate::object::LocalStore;
 use crate::object::backend::fault::FaultStore;
+use crate::object::{DELETE_ALL_MAX, LocalStore, MemoryStore, RetryPolicy};
 use tokio::time::Instant;
 
 fn policy(deadline_ms: u64) -> RetryPolicy {
@@ -14,11 +14,15 @@ fn policy(deadline_ms: u64) -> RetryPolicy {
     }
 }
 
-async fn store(dir: &std::path::Path, deadline_ms: u64) -> (Arc<FaultStore>, RetryStore) {
+fn retrying(fault: &Arc<FaultStore>, retries: RetryPolicy, requests_max: usize) -> Store {
+    Store::new(fault.clone(), Policy { retries: Some(retries), requests_max, ..Policy::default() })
+}
+
+async fn store(dir: &std::path::Path, deadline_ms: u64) -> (Arc<FaultStore>, Store) {
     let local = LocalStore::new(dir.to_path_buf(), false);
     local.prepare().await.expect("prepare");
     let fault = Arc::new(FaultStore::new(Arc::new(local)));
-    (fault.clone(), RetryStore::new(fault, policy(deadline_ms), 4))
+    (fault.clone(), retrying(&fault, policy(deadline_ms), 4))
 }
 
 #[tokio::test]
@@ -85,7 +89,7 @@ async fn a_put_that_a_slow_line_cut_off_gets_the_time_it_needs() {
     let dir = tempfile::tempdir().expect("tempdir");
     let (fault, _) = store(dir.path(), 0).await;
     let hasty = RetryPolicy { attempt_max: Duration::from_millis(20), ..policy(200) };
-    let retry = RetryStore::new(fault.clone(), hasty, 4);
+    let retry = retrying(&fault, hasty, 4);
     fault.set(|faults| faults.put_delay = Duration::from_millis(300));
     // A second at 64 KiB/s, 62 ms at the usual speed.
     assert_eq!(retry.put("a/b", Bytes::from(vec![1; 64 << 10])).await, Ok(()));
@@ -102,7 +106,7 @@ async fn a_long_listing_is_not_cut_off() {
     let dir = tempfile::tempdir().expect("tempdir");
     let (fault, _) = store(dir.path(), 0).await;
     let hasty = RetryPolicy { attempt_max: Duration::from_millis(20), ..policy(200) };
-    let retry = RetryStore::new(fault.clone(), hasty, 4);
+    let retry = retrying(&fault, hasty, 4);
     retry.put("a/b", Bytes::from_static(b"x")).await.expect("puts");
     fault.set(|faults| faults.list_delay = Duration::from_millis(300));
     assert_eq!(retry.list("a").await, Ok(vec![("a/b".to_string(), 1)]));
@@ -113,7 +117,7 @@ async fn waiting_for_others_is_no_failure() {
     let dir = tempfile::tempdir().expect("tempdir");
     let (fault, _) = store(dir.path(), 0).await;
     let strict = RetryPolicy { attempt_max: Duration::from_millis(500), ..policy(500) };
-    let retry = RetryStore::new(fault.clone(), strict, 1);
+    let retry = retrying(&fault, strict, 1);
     fault.set(|faults| faults.put_delay = Duration::from_millis(60));
     let puts: Vec<String> = (0..20).map(|n| format!("a/{n}")).collect();
     let puts = puts.iter().map(|key| retry.put(key, Bytes::from_static(b"x")));
@@ -126,4 +130,37 @@ async fn a_missing_object_is_an_answer() {
     let dir = tempfile::tempdir().expect("tempdir");
     let (_, retry) = store(dir.path(), 20_000).await;
     assert!(matches!(retry.get("none").await, Err(ObjectError::NotFound(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_gets_time_for_each_object_but_not_for_ever() {
+    let keys: Vec<String> = (0..DELETE_ALL_MAX).map(|number| number.to_string()).collect();
+    for (each_ms, succeeds) in [(200, true), (2000, false)] {
+        let fault = Arc::new(FaultStore::new(Arc::new(MemoryStore::default())));
+        fault.set(|faults| faults.delete_delay = Duration::from_millis(each_ms));
+        let store = Store::new(fault, Policy { batch_max: DELETE_ALL_MAX, ..Policy::default() });
+        assert_eq!(store.delete_all(&keys).await.is_ok(), succeeds, "{each_ms} ms each");
+    }
+}
+
+#[tokio::test]
+async fn pages_have_the_objects_of_a_directory_and_a_missing_disk_is_an_error() {
+    let dir = tempfile::tempdir().expect("tempdir");
+    let store = Store::without_retries(Arc::new(LocalStore::new(dir.path().to_owned(), false)));
+    assert!(store.pages("").page().await.is_err());
+    store.prepare().await.expect("prepares");
+    assert_eq!(store.list("chunks").await, Ok(Vec::new()));
+    let mut blocks: Vec<_> = (0..100).map(|number| (format!("chunks/{}/{number}/a", number % 3), 3)).collect();
+    blocks.sort();
+    for key in blocks.iter().map(|(key, _)| key.as_str()).chain(["chunks/0/.tmp-1", "loads/7"]) {
+        store.put(key, "abc".into()).await.expect("puts");
+    }
+    assert_eq!(store.list("chunks").await, Ok(blocks));
+    let mut pages = store.pages("");
+    let mut counts = Vec::new();
+    while let Some(objects) = pages.page().await.expect("lists") {
+        counts.push(objects.len());
+    }
+    assert_eq!(counts.iter().sum::<usize>(), 101);
+    assert!(counts.iter().all(|count| *count < 10), "{counts:?}");
 }
