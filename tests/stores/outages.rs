@@ -4,7 +4,7 @@ use crate::contract::open;
 use bytes::Bytes;
 use holdfast_blocks::object::export::{self, Buffers, Mark};
 use holdfast_blocks::object::source::Source;
-use holdfast_blocks::object::{ObjectError, ObjectStore, Priority};
+use holdfast_blocks::object::{ObjectError, Priority, Store};
 use holdfast_proto::pb;
 use holdfast_tests::faulty_http::{Fault, FaultyHttp};
 use holdfast_tests::s3::S3Server;
@@ -18,7 +18,7 @@ const BODY: Bytes = Bytes::from_static(b"x");
 /// What Traefik answers while it has no route.
 const NO_ROUTE: Fault = Fault::Says(404, "404 page not found");
 
-fn behind_a_proxy(config: &StoreConfig, port: u16) -> (FaultyHttp, Arc<dyn ObjectStore>) {
+fn behind_a_proxy(config: &StoreConfig, port: u16) -> (FaultyHttp, Store) {
     let proxy = FaultyHttp::start(port, false);
     let store = open(&config.through(proxy.port).storage());
     (proxy, store)
@@ -58,19 +58,31 @@ async fn the_404_of_a_proxy_before_webdav_is_no_missing_object() {
     outlasts_a_proxy_without_a_route(&server.config, server.port).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_web_page_of_a_proxy_is_no_deletion() {
-    let server = S3Server::start();
-    let (proxy, store) = behind_a_proxy(&StoreConfig::s3(&server), server.port());
-    for status in [200, 404] {
-        assert_eq!(store.put(KEY, BODY).await, Ok(()));
-        let page = Fault::Says(status, "<html><body>Back soon</body></html>");
-        proxy.inject("POST", "", page.clone(), u32::MAX);
-        proxy.inject("DELETE", "", page, 3);
-        assert_eq!(store.delete_all(&[KEY.to_owned()]).await, Ok(()));
-        assert_eq!(store.head(KEY).await, Err(ObjectError::NotFound(KEY.to_owned())), "{status}");
-        proxy.heal();
+async fn takes_no_page_for_a_deletion(config: &StoreConfig, port: u16) {
+    let (proxy, store) = behind_a_proxy(config, port);
+    let keys = [KEY.to_owned(), format!("{KEY}0")];
+    for text in ["<html><body>Back soon</body></html>", "Back soon", ""] {
+        for status in [200, 404] {
+            assert_eq!(store.put(KEY, BODY).await, Ok(()));
+            proxy.inject("POST", "", Fault::Says(status, text), u32::MAX);
+            proxy.inject("DELETE", "", Fault::Says(status, text), 4);
+            assert_eq!(store.delete_all(&keys).await, Ok(()));
+            assert_eq!(store.head(KEY).await, Err(ObjectError::NotFound(KEY.to_owned())), "{status} {text:?}");
+            proxy.heal();
+        }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_page_of_a_proxy_is_no_deletion() {
+    let server = S3Server::start();
+    takes_no_page_for_a_deletion(&StoreConfig::s3(&server), server.port()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_page_of_a_proxy_before_webdav_is_no_deletion() {
+    let server = StoreServer::webdav();
+    takes_no_page_for_a_deletion(&server.config, server.port).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -161,6 +173,10 @@ async fn export_and_import_outlast_a_proxy(config: &StoreConfig, port: u16, deni
         target.delete("file").await?;
         assert_eq!(target.find("file").await?, None, "{fault:?}");
     }
+    put().await?;
+    proxy.inject("DELETE", "", Fault::Says(200, "Back soon"), 1);
+    let is_deleted = target.delete("file").await.is_ok();
+    assert_eq!(target.find("file").await?.is_none(), is_deleted, "the page of a proxy is no deletion");
     proxy.inject("", "/file", denied, u32::MAX);
     assert!(matches!(put().await, Err(ObjectError::Refused(_))));
     let origin = pb::Origin { key: "file".into(), size: 1, ..Default::default() };

@@ -43,6 +43,8 @@ pub enum Cause {
     DamagedBody,
     /// The store has taken a put, but has other bytes than were sent.
     Misstored,
+    /// The reply to a deletion has no mark of a store, so the object may still exist.
+    Unconfirmed,
     PortClosed,
     /// A disk or a quota is full.
     Full,
@@ -75,7 +77,7 @@ impl Cause {
         use Cause::*;
         match self {
             Missing | Exists => Outcome::Done,
-            Transient | Throttled | DamagedBody | Misstored | PortClosed => Outcome::Repeat,
+            Transient | Throttled | DamagedBody | Misstored | Unconfirmed | PortClosed => Outcome::Repeat,
             ClockSkew | NoDirectory | Unsupported | Unexplained | Misdirected | Certificate | NoCredentials => {
                 Outcome::Wait
             }
@@ -106,6 +108,7 @@ impl Cause {
             Cause::Transient => "the request has failed: ",
             Cause::Throttled => "the store is busy: ",
             Cause::DamagedBody => "the body was damaged on its way: ",
+            Cause::Unconfirmed => "the object is not deleted: ",
             Cause::PortClosed => "the port is closed: ",
             Cause::Full => "the store is full: ",
             Cause::TooLarge => "the request is too large: ",

@@ -291,7 +291,11 @@ impl Target for Webdav {
         if key.ends_with('/') && self.list(key).try_next().await?.is_some() {
             return Ok(false);
         }
-        self.ask("DELETE", key, &[404], |request| request).await?;
+        let reply = self.ask("DELETE", key, &[404], |request| request).await?;
+        // A page of a proxy never has status 204.
+        if reply.status() != StatusCode::NO_CONTENT && self.state(key).await?.is_some() {
+            return Err(ObjectError::new(Cause::Unconfirmed, "the reply may be that of a proxy"));
+        }
         Ok(true)
     }
 

@@ -144,16 +144,19 @@ impl Endpoint {
         }
     }
 
-    /// One attempt to delete one object of `bucket`, which may be missing. On Azure, the crate would send a batch, and
-    /// lose the code of its error.
+    /// One attempt to delete one object of `bucket`, which may be missing. A reply that a proxy may have given counts
+    /// only if the object is gone afterwards. On Azure, the crate would send a batch, and lose the code of its error.
     pub async fn delete(&self, bucket: &dyn object_store::ObjectStore, path: &Path) -> Result<(), ObjectError> {
         if self.dialect == Dialect::Azure {
             return self.delete_batch(std::slice::from_ref(path)).await.map_err(|left| left.error);
         }
-        match bucket.delete(path).await.map_err(|error| self.cleaner.error(path.as_ref(), &error)) {
-            Err(failure) if failure.is(Cause::Missing) => Ok(()),
-            other => other,
-        }
+        let failed = |error| self.cleaner.error(path.as_ref(), &error);
+        let failure = match bucket.delete(path).await.map_err(failed) {
+            Ok(()) => return Ok(()),
+            Err(doubt) if doubt.is(Cause::Unconfirmed) => bucket.head(path).await.map_or_else(failed, |_| doubt),
+            Err(failure) => failure,
+        };
+        if failure.is(Cause::Missing) { Ok(()) } else { Err(failure) }
     }
 
     fn batch_of_s3(&self, paths: &[Path]) -> Result<HttpRequest, ObjectError> {

@@ -26,7 +26,7 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
 };
 use object_store::{ClientOptions, HeaderMap, HeaderValue};
-use reqwest::StatusCode;
+use reqwest::{Method, StatusCode};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -128,7 +128,7 @@ impl Wire {
     /// Whether the server says that it has no object at the URL of a request.
     async fn lacks(&self, request: &HttpRequest) -> bool {
         let mut head = HttpRequest::new(object_store::client::HttpRequestBody::empty());
-        *head.method_mut() = reqwest::Method::HEAD;
+        *head.method_mut() = Method::HEAD;
         *head.uri_mut() = request.uri().clone();
         self.once(&head).await.is_ok_and(|response| response.status() == StatusCode::NOT_FOUND)
     }
@@ -186,8 +186,8 @@ impl Wire {
                 answer = self.send(request, None).await.map_err(broken)?;
             }
         }
-        if self.is_false_deletion(request, &answer) {
-            return Err(ObjectError::new(Cause::Transient, "the reply is a web page, and not the store's"));
+        if request.method() == "DELETE" && answer.is_unproven_deletion() {
+            return Err(ObjectError::new(Cause::Unconfirmed, "the reply may be that of a proxy"));
         }
         match answer {
             Answer::Success(response) if is_listing(request) => self.read_page(response).await,
@@ -199,18 +199,6 @@ impl Wire {
                 Ok(response)
             }
         }
-    }
-
-    /// Whether a proxy has answered a deletion with a status that would mean that the object is gone. Nothing else
-    /// would show it, because the true reply has no body.
-    fn is_false_deletion(&self, request: &HttpRequest, answer: &Answer) -> bool {
-        let (status, headers) = match answer {
-            Answer::Success(response) => (response.status(), response.headers()),
-            Answer::Failure(reply) => (reply.status, &reply.headers),
-        };
-        // Some servers give their empty 204 the type of a web page.
-        let means_gone = matches!(status.as_u16(), 200..=203 | 404 | 410);
-        request.method() == "DELETE" && means_gone && !self.is_webdav() && witness::is_web_page(headers)
     }
 
     /// The few failures that the crate handles itself.
@@ -360,6 +348,17 @@ enum Answer {
 }
 
 impl Answer {
+    /// Whether a proxy may have given this reply to a deletion, which says that the object is gone. A page of a proxy
+    /// never has status 204.
+    fn is_unproven_deletion(&self) -> bool {
+        match self {
+            Answer::Success(response) => {
+                response.status() != StatusCode::NO_CONTENT && !witness::has_store_header(response.headers())
+            }
+            Answer::Failure(reply) => reply.cause() == Cause::Missing && !witness::is_marked(&Method::DELETE, reply),
+        }
+    }
+
     async fn read(request: &HttpRequest, response: HttpResponse) -> Result<Answer, HttpError> {
         // S3 sends the status of these before it does the work.
         let may_fail_late = uploads::is_completion(request) || is_copy(request);

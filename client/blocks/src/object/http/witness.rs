@@ -97,14 +97,8 @@ fn broken(error: HttpError) -> ObjectError {
     ObjectError::unavailable(with_causes(&error))
 }
 
-fn has_store_header(headers: &HeaderMap) -> bool {
+pub fn has_store_header(headers: &HeaderMap) -> bool {
     STORE_HEADERS.iter().any(|name| headers.contains_key(*name))
-}
-
-/// Whether a reply is a web page without a mark. Of all stores, only WebDAV servers send those.
-pub fn is_web_page(headers: &HeaderMap) -> bool {
-    let is_html = headers.get("content-type").is_some_and(|kind| kind.as_bytes().starts_with(b"text/html"));
-    is_html && !has_store_header(headers)
 }
 
 /// Whether a refusal has a mark of a store.
