@@ -7,8 +7,8 @@ use holdfast_data::{OpenFile, Owners, SessionId};
 use holdfast_notes::kinds;
 use holdfast_proto::FsErrno;
 use parking_lot::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 
 /// Set in `FileHandle::attached_session` if it has a value of mappings/lmdb.rs.
 pub(crate) const OF_LMDB: u64 = 1 << 63;
@@ -73,10 +73,6 @@ pub struct FileHandle {
     pub syncs: bool,
     /// `Opened::bypasses_pages`
     pub bypasses_pages: bool,
-    /// Its open has made the file.
-    pub is_creator: bool,
-    /// Whether its first write at or beyond the end of the file had RWF_APPEND.
-    pub uses_append_flag: OnceLock<bool>,
     /// The next read moves the access time.
     pub atime_due: AtomicBool,
     /// Session under which a process attached to shared memory with this handle (mappings/sqlite.rs). 0: none.
@@ -99,8 +95,6 @@ impl FileHandle {
             appends: access.appends,
             syncs: access.syncs,
             bypasses_pages: access.bypasses_pages(is_new),
-            is_creator: is_new,
-            uses_append_flag: OnceLock::new(),
             atime_due: AtomicBool::new(atime_due),
             attached_session: AtomicU64::new(0),
             is_inherited: AtomicBool::new(false),

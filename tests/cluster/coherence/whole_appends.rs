@@ -222,6 +222,32 @@ fn writes_with_rwf_append_from_two_mounts_overwrite_nothing() {
 }
 
 #[test]
+fn rwf_append_overwrites_nothing_whatever_its_descriptor_has_written_before() {
+    let (here, there) = shared::fresh_dir_on_both();
+    let earlier_writes = [(0, None), (0, Some(0)), (0, Some(1)), (libc::O_DIRECT, Some(0)), (libc::O_DIRECT, Some(9))];
+    for (number, (flags, offset)) in earlier_writes.into_iter().enumerate() {
+        let name = number.to_string();
+        let mut options = File::options();
+        let log = options.read(true).write(true).create_new(true).custom_flags(flags).open(here.join(&name)).unwrap();
+        if let Some(offset) = offset {
+            log.write_all_at(b"1", offset).unwrap();
+            log.write_all_at(b"2", offset + 1).unwrap();
+            log.sync_all().unwrap();
+        }
+
+        // The other mount appends between this write and its commit.
+        let mut rival = File::options().append(true).open(there.join(&name)).unwrap();
+        write_with_flag(&log, b"here", 0, libc::RWF_APPEND).unwrap();
+        rival.write_all(b"there").unwrap();
+        rival.sync_all().unwrap();
+        log.sync_all().unwrap();
+
+        let all = fs::read(there.join(&name)).unwrap();
+        assert!(all.ends_with(b"therehere") || all.ends_with(b"herethere"), "case {number}: {}", all.escape_ascii());
+    }
+}
+
+#[test]
 fn a_write_with_rwf_noappend_goes_to_its_offset() {
     let (meta, _) = shared::own_volume();
     let mount = Mount::start_lasting(&meta, &[]);

@@ -7,9 +7,10 @@ const FIRST_PID_NAMESPACE: &str = "pid:[4026531836]";
 /// Its bit in capabilities(7).
 const SYS_PTRACE: u64 = 1 << 19;
 
-const COST_WITHOUT_DETAILS: &str = "after a truncation on another machine, an unlocked SEEK_END or RWF_APPEND may \
-    use the old size; F_OFD_SETLKW may fail with EDEADLK; a lost lock may fence all programs; the change log misses a \
-    writer's death; .stats, .config and .accesslog need the prefix .jfs";
+const COST_WITHOUT_DETAILS: &str = "after a truncation on another machine, an unlocked SEEK_END may use the old \
+    size; RWF_APPEND may overwrite another machine's appends; F_OFD_SETLKW may fail with EDEADLK; a lost lock may \
+    fence all programs; the change log misses a writer's death; \
+    .stats, .config and .accesslog need the prefix .jfs";
 const COST_IF_HIDDEN: &str = "they are fenced whenever a lock is lost; `holdfast clone`, `rmr` and `summary` ignore \
     their supplementary groups; a write may clear set-group-ID of a file; the kernel caches no names; \
     kill -9 does not end their calls in an outage";

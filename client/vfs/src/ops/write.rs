@@ -4,7 +4,7 @@
 use crate::pages::{Write, page_bytes};
 use crate::process::system_call::SystemCall;
 use crate::writer::{Closing, WriteRequest};
-use crate::{Caller, FileHandle, RequestContext, Route, Transfer, Vfs, WriteMode};
+use crate::{Caller, RequestContext, Route, Transfer, Vfs, WriteMode};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Payload, Rest, Scope, WHOLE_APPEND_BYTES_MAX};
@@ -60,9 +60,12 @@ impl<M: MetaApi> Vfs<M> {
         let Transfer { fh, offset, thread, route } = transfer;
         self.writer.refuse_if(Closing::RefusesWrites)?;
         let handle = self.known_file(fh).await?;
-        let appends = self.is_append(&handle, transfer, mode).await;
-        let write = Write { fh, thread, route, range: offset..offset.saturating_add(data.len() as u64), appends };
-        let _writing = self.pages.writing(handle.ino, &write);
+        let range = offset..offset.saturating_add(data.len() as u64);
+        let arrived = Write { fh, thread, route, range, appends: mode.appends };
+        // The later requests of an append wait for this one from here on, also during a look at its caller.
+        let _writing = self.pages.writing(handle.ino, &arrived);
+        let appends = self.pages.is_append(handle.ino, &arrived).await;
+        let write = Write { appends, ..arrived.clone() };
         self.pages.record_write(handle.ino, offset, &data);
         if appends && route == Route::Pages {
             data.with(|bytes| handle.file.pages_appended(offset, bytes));
@@ -125,30 +128,6 @@ impl<M: MetaApi> Vfs<M> {
     /// Whether a reader may get appended bytes from the kernel's pages, without a request.
     pub(crate) fn has_paged_follower(&self, ino: Ino) -> bool {
         self.pages.has_paged_writer(ino) && self.files.has_paged_reader(ino)
-    }
-
-    /// Whether the write goes to the end of the file. Waits for the earlier requests of its system call.
-    async fn is_append(&self, handle: &FileHandle, transfer: Transfer, mode: WriteMode) -> bool {
-        let Transfer { offset, thread, route, .. } = transfer;
-        let ino = handle.ino;
-        let call = || self.pages.callers().system_call(thread);
-        if mode.appends {
-            let opts_out = self.pages.has_unknown_end(ino) && call().await == Some(SystemCall::NoAppendByFlag);
-            return !opts_out && self.pages.admit_append(ino, offset, route).await;
-        }
-        // No request tells of RWF_APPEND, and a look at each caller would be slow. So the first write of a handle at
-        // or beyond the end of the file decides whether its later ones get a look.
-        let begins_new_file = handle.is_creator && offset == 0;
-        let is_suspect = match handle.uses_append_flag.get() {
-            Some(uses_flag) => *uses_flag,
-            None => !begins_new_file && self.pages.may_be_part_of_append(ino, offset, route),
-        };
-        if !is_suspect && !self.pages.may_be_old_end(ino, offset) {
-            return false;
-        }
-        let has_flag = call().await == Some(SystemCall::AppendByFlag);
-        handle.uses_append_flag.get_or_init(|| has_flag);
-        has_flag && self.pages.admit_append(ino, offset, route).await
     }
 
     /// Takes pages that a mapping has changed.

@@ -15,6 +15,7 @@ mod transfers;
 mod versions_test;
 
 use crate::Fh;
+pub use appends::AppendCheck;
 use bounds::Bounds;
 pub use replies::Delivery;
 pub use resize::LockHolder;
@@ -175,7 +176,7 @@ pub struct Pages {
     pub awaits_read: bool,
     /// The sizes that the kernel may have had since the last reply that changed it under the inode's lock.
     append_offsets: Option<RangeInclusive<u64>>,
-    /// Where the last request of an append has ended. The next one of its call begins there, whatever the size is.
+    /// Where the last admitted request of an append ends. The next one of its call begins there, whatever the size is.
     append_end: Option<u64>,
     answered_write: Option<blocked_write::AnsweredWrite>,
     agent: resize::AgentCalls,

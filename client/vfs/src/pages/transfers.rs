@@ -1,8 +1,9 @@
 //! Reads that fill the kernel's pages, and writes. `state/transfers.rs` has their rules.
 
-use super::state::{Fill, Hold, Next, ShortRead, Stall};
+use super::state::{AppendCheck, Fill, Hold, Next, ShortRead, Stall};
 use super::{DropGuard, PageCache, Pages, Route, Write, page_bytes};
 use crate::RequestContext;
+use crate::process::system_call::SystemCall;
 use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_common::Ino;
@@ -91,25 +92,23 @@ impl<M: MetaApi> PageCache<M> {
         self.with(file.ino, |pages, _, now| pages.end_write_back(range.end, now));
     }
 
-    /// Whether the kernel may take this offset for the end of a file that another client has shortened.
-    pub(crate) fn may_be_old_end(&self, ino: Ino, offset: u64) -> bool {
-        self.with(ino, |pages, known, _| offset > known.size && pages.may_be_long(known)) == Some(true)
-    }
-
-    /// As `Pages::may_be_part_of_append`.
-    pub(crate) fn may_be_part_of_append(&self, ino: Ino, offset: u64, route: Route) -> bool {
-        self.with(ino, |pages, _, _| pages.may_be_part_of_append(offset, route)) == Some(true)
-    }
-
-    /// Whether the kernel may have any size of a file, as after a hand-over.
-    pub(crate) fn has_unknown_end(&self, ino: Ino) -> bool {
-        self.with(ino, |pages, _, _| *pages.ends().end() == u64::MAX) == Some(true)
-    }
-
-    /// As `Pages::admit_append`.
-    pub(crate) async fn admit_append(self: &Arc<Self>, ino: Ino, offset: u64, route: Route) -> bool {
+    /// Whether a write goes to the end of the file. Waits for the earlier requests of its system call.
+    /// `write.appends` tells only of O_APPEND. The flags of pwritev2(2) need a look at the caller.
+    pub(crate) async fn is_append(self: &Arc<Self>, ino: Ino, write: &Write) -> bool {
+        let call = match self.with(ino, |pages, _, _| pages.append_check(write)) {
+            None => return write.appends,
+            Some(AppendCheck::Impossible) => return false,
+            Some(AppendCheck::NoLook) => None,
+            Some(AppendCheck::LookAtBlockedCaller) => self.callers().blocked_system_call(write.thread).await,
+            Some(AppendCheck::Look) => self.callers().system_call(write.thread).await,
+        };
+        let asks_for_append = match call {
+            Some(SystemCall::AppendByFlag) => true,
+            Some(SystemCall::NoAppendByFlag) => false,
+            _ => write.appends,
+        };
         let mut stall = Stall::default();
-        self.run(ino, |pages, _, now| pages.admit_append(offset, route, &mut stall, now)).await != Some(false)
+        asks_for_append && self.run(ino, |pages, _, now| pages.admit_append(write, &mut stall, now)).await == Some(true)
     }
 
     pub(crate) fn may_have_pages_in(&self, ino: Ino, range: &Range<u64>) -> bool {

@@ -2,14 +2,26 @@
 //! /proc/N/syscall tells them apart.
 
 use super::{has_own_proc, is_visible, with_access_to};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, ready};
 use holdfast_daemon::task;
 use libc::c_long;
+use std::cell::Cell;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
 /// For a thread to fall asleep after its request, and for /proc to answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
+/// A blocked caller that is still awake after so many yields gets the slow look.
+const YIELDS_MAX: u32 = 16;
+/// Nine numbers of 64 bits.
+const LINE_BYTES_MAX: usize = 256;
+
+thread_local! {
+    /// The last blocked caller, and its /proc/N/syscall. To open that file costs more than to read it.
+    static LAST_CALLER: Cell<Option<(u32, File)>> = const { Cell::new(None) };
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SystemCall {
@@ -38,6 +50,12 @@ pub enum SystemCall {
 pub trait Callers: Send + Sync {
     /// None: the thread or its call is hidden. Call it only for a thread that waits for this mount.
     fn system_call(&self, thread: u32) -> BoxFuture<'static, Option<SystemCall>>;
+
+    /// The same, in microseconds. The thread must be unable to return before the reply: the read is not in a thread of
+    /// its own, and an execve(2) would block it.
+    fn blocked_system_call(&self, thread: u32) -> BoxFuture<'static, Option<SystemCall>> {
+        self.system_call(thread)
+    }
 }
 
 /// The real threads.
@@ -51,6 +69,20 @@ impl Callers for Proc {
             let call = task::spawn_blocking(move || SystemCall::read(thread, TIMEOUT));
             tokio::time::timeout(TIMEOUT, call).await.ok()?.ok()?
         })
+    }
+
+    fn blocked_system_call(&self, thread: u32) -> BoxFuture<'static, Option<SystemCall>> {
+        for _ in 0..YIELDS_MAX {
+            match read_line_again(thread) {
+                // The request may have taken the caller's core before the caller fell asleep.
+                Ok(line) if line.starts_with("running") => std::thread::yield_now(),
+                line => {
+                    let call = line.ok().and_then(|line| SystemCall::parse(&line, || is_32_bit(thread)));
+                    return Box::pin(ready(call));
+                }
+            }
+        }
+        self.system_call(thread)
     }
 }
 
@@ -158,6 +190,26 @@ impl Numbers {
 
 fn read_line(thread: u32) -> io::Result<String> {
     with_access_to(thread, || fs::read_to_string(format!("/proc/{thread}/syscall")))
+}
+
+/// As `read_line`, and keeps the file open for the next call.
+fn read_line_again(thread: u32) -> io::Result<String> {
+    let read = |file: File| {
+        let mut line = [0; LINE_BYTES_MAX];
+        let len = file.read_at(&mut line, 0)?;
+        LAST_CALLER.set(Some((thread, file)));
+        Ok(String::from_utf8_lossy(&line[..len]).into_owned())
+    };
+    // The file of an ended thread fails, also if another thread has its number now.
+    if let Some((_, file)) = LAST_CALLER.take().filter(|(last, _)| *last == thread)
+        && let Ok(line) = read(file)
+    {
+        return Ok(line);
+    }
+    if thread == 0 || !has_own_proc() {
+        return Err(io::ErrorKind::NotFound.into());
+    }
+    with_access_to(thread, || read(File::open(format!("/proc/{thread}/syscall"))?))
 }
 
 /// The auxiliary vector begins with a small type and its value, in words of the program. With 32 bits, the first eight

@@ -404,7 +404,7 @@ impl Pages {
         self.transfers.may_have_dropped |= self.may_be_dropping();
         self.note_answered(write);
         self.append_offsets = None;
-        self.append_end = write.appends.then_some(write.range.end);
+        self.append_end = self.append_end.filter(|_| write.appends);
         if self.kept.bounds.pending_set().is_none() {
             self.kept.bounds.reply.iter_mut().for_each(|reply| reply.thread = write.thread);
         }
