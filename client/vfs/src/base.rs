@@ -4,7 +4,7 @@ use crate::inodes::{Inodes, unused_max};
 use crate::open_files::OpenFiles;
 use crate::orphans::Orphans;
 use crate::pages::PageCache;
-use crate::{VfsOptions, abandoned};
+use crate::{Outages, VfsOptions, abandoned};
 use holdfast_data::Data;
 use holdfast_meta::MetaApi;
 use holdfast_notes::Notes;
@@ -15,6 +15,7 @@ pub(crate) struct Base<M: MetaApi> {
     pub data: Arc<Data<M>>,
     pub notes: Notes,
     pub options: VfsOptions,
+    pub outages: Outages,
     pub inodes: Arc<Inodes>,
     pub pages: Arc<PageCache<M>>,
     pub orphans: Orphans<M>,
@@ -26,10 +27,11 @@ impl<M: MetaApi> Base<M> {
     pub fn new(meta: Arc<M>, data: Arc<Data<M>>, options: VfsOptions) -> Self {
         let notes = meta.notes();
         let inodes = Arc::new(Inodes::new(options.open_cache));
-        let pages = PageCache::new(data.clone(), notes.clone(), unused_max(options.open_cache));
+        let outages = Outages::new(meta.clone(), data.clone());
+        let pages = PageCache::new(data.clone(), notes.clone(), outages.clone(), unused_max(options.open_cache));
         let orphans = Orphans::new(meta.clone(), inodes.clone(), pages.clone());
         let files = Arc::new(OpenFiles::new(notes.clone(), inodes.clone(), orphans.sender()));
         let abandoned = Arc::new(abandoned::Table::new(notes.clone()));
-        Base { meta, data, notes, options, inodes, pages, orphans, files, abandoned }
+        Base { meta, data, notes, options, outages, inodes, pages, orphans, files, abandoned }
     }
 }

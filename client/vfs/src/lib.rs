@@ -35,6 +35,7 @@ mod open_files;
 pub mod ops;
 mod options;
 mod orphans;
+mod outages;
 mod pages;
 #[cfg(test)]
 mod pages_test;
@@ -67,6 +68,7 @@ pub use ops::lseek::Seek;
 pub use ops::setattr::SetattrRequest;
 pub use ops::statfs::FsUsage;
 pub use options::{Jobs, VfsOptions};
+pub use outages::Outages;
 pub use pages::Route;
 pub use path::NameInDir;
 pub use permissions::{AclChange, Maker, XattrSetter};
@@ -149,7 +151,7 @@ impl<M: MetaApi> Vfs<M> {
         let fence = Fence::new(&base, table.clone(), directory_locks.clone());
         let locks = Arc::new(Locks::new(&base, table, fence.clone(), attributes.clone(), writer.clone()));
         let mappings = MappingGuard::new(&base, attributes.clone(), fence.clone(), locks.clone());
-        let Base { meta, data, notes, options, inodes, pages, orphans, files, abandoned } = base;
+        let Base { meta, data, notes, options, inodes, pages, orphans, files, abandoned, .. } = base;
         Arc::new(Vfs {
             internal: Internal::new(notes.clone()),
             subscribers: Subscribers::default(),

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
 /// The tests have no kernel that could repeat or interrupt a request.
@@ -38,6 +39,7 @@ pub struct FakeMeta {
     losses: Mutex<Option<mpsc::UnboundedReceiver<Vec<u64>>>>,
     pub lose: mpsc::UnboundedSender<Vec<u64>>,
     pub session: AtomicU64,
+    pub longest_wait: Mutex<Duration>,
     /// While it is held, commits of data happen, but their answers wait.
     pub late_commits: tokio::sync::Mutex<()>,
 }
@@ -55,6 +57,7 @@ impl FakeMeta {
             losses: Mutex::new(Some(losses)),
             lose,
             session: AtomicU64::new(1),
+            longest_wait: Mutex::default(),
             late_commits: tokio::sync::Mutex::default(),
         })
     }
@@ -97,6 +100,10 @@ impl MetaApi for FakeMeta {
 
     async fn outcomes_known(&self) -> Result<(), ClientError> {
         Ok(())
+    }
+
+    fn longest_wait(&self) -> Duration {
+        *self.longest_wait.lock()
     }
 
     fn session(&self) -> u64 {

@@ -9,7 +9,9 @@ use holdfast_tests::mount::Mount;
 use holdfast_tests::process::{self, wait_for};
 use holdfast_tests::scene::Scene;
 use std::fs::{self, File};
+use std::io::Write;
 use std::os::unix::fs::FileExt;
+use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
@@ -127,6 +129,46 @@ fn a_free_range_is_granted_after_an_outage_of_the_cluster() {
     std::thread::sleep(Duration::from_secs(8));
     process::signal(node, libc::SIGCONT);
     asked.recv().expect("ends").expect("nobody has that range");
+}
+
+/// Runs `call` on a file that another mount has shortened to 100 bytes. Meanwhile a rename onto that file waits for the
+/// store, with the kernel's locks of the file and of the mount's root.
+fn beside_waiting_rename<T>(wrap: fn(Command) -> Command, outage: Duration, call: fn(&File) -> T) -> T {
+    let cluster = patient_node();
+    let (_server, proxy, meta) = volume_on_s3(&cluster);
+    let here = Mount::start_as(&meta, &[], wrap);
+    let there = Mount::start(&meta);
+    write_alone(there.path("f"), vec![7; 3000]);
+    let open = |mount: &Mount| File::options().read(true).write(true).open(mount.path("f")).expect("opens");
+    let [file, other] = [&here, &there].map(open);
+    proxy.inject("PUT", "", Fault::Reset, u32::MAX);
+    let mut unsaved = File::create(here.path("new")).expect("creates");
+    unsaved.write_all(&vec![8; 300_000]).expect("writes");
+
+    std::thread::scope(|scope| {
+        scope.spawn(|| fs::rename(here.path("new"), here.path("f")).expect("waits for the store"));
+        std::thread::sleep(Duration::from_millis(500));
+        other.set_len(100).expect("needs no store");
+        scope.spawn(|| {
+            std::thread::sleep(outage);
+            proxy.heal();
+        });
+        call(&file)
+    })
+}
+
+/// The kernel asks twice for the page, so the outage is longer than two timeouts.
+#[test]
+fn a_read_at_the_new_end_of_a_file_waits_for_a_lock_whose_holder_waits_for_the_store() {
+    let read = |file: &File| file.read_at(&mut [0; 4096], 0);
+    assert_eq!(beside_waiting_rename(|mount| mount, Duration::from_secs(7), read).expect("reads"), 100);
+}
+
+#[test]
+fn a_mount_that_reaches_its_files_by_name_finds_the_new_end_after_an_outage() {
+    let without_handles = |mount| process::below(&["setpriv", "--bounding-set", "-dac_read_search"], &mount);
+    let read = |file: &File| file.read_at(&mut [0; 4096], 0);
+    assert_eq!(beside_waiting_rename(without_handles, Duration::from_secs(6), read).expect("reads"), 100);
 }
 
 /// The kernel asks again for a page whose read-ahead has failed.

@@ -134,7 +134,7 @@ fn serve<M: MetaApi>(
     let device = hand_over::device_of(&connection);
     let shared_fuse = Arc::new(fuse.try_clone()?);
     let root = RootFinder::new(shared_fuse.clone(), device, &config.dir, table::dirs_of);
-    let agent = MountAgent::new(root, map)?;
+    let agent = MountAgent::new(root, map, vfs.outages())?;
     let agreed = InitFlags::from_bits_retain(connection.agreed);
     let notifier = KernelNotifier::start(session.notifier(), map, shared_fuse, agreed, agent)?;
     vfs.set_kernel_cache(Box::new(notifier));

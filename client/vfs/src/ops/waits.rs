@@ -1,6 +1,6 @@
 //! What the calls of a client wait for during an outage.
 
-use crate::Vfs;
+use crate::{Outages, Vfs};
 use holdfast_common::wait::{Awaited, Wait};
 use holdfast_meta::MetaApi;
 use std::time::Duration;
@@ -15,5 +15,10 @@ impl<M: MetaApi> Vfs<M> {
         let cluster = (time >= STALL_MAX).then(|| Wait { on: Awaited::Cluster, time, why: self.meta.trouble() });
         let store = self.data.upload_stall().filter(|wait| wait.time >= STALL_MAX);
         cluster.into_iter().chain(store).collect()
+    }
+
+    /// For timers that must not count an outage.
+    pub fn outages(&self) -> Outages {
+        Outages::new(self.meta.clone(), self.data.clone())
     }
 }

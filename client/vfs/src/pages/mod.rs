@@ -15,7 +15,7 @@ mod transfers;
 
 use crate::kernel::AgentFile;
 use crate::process::system_call::{Callers, Proc};
-use crate::{Fh, FileHandle, KernelCache};
+use crate::{Fh, FileHandle, KernelCache, Outages};
 pub use attributes::AttrRequest;
 use holdfast_common::lru::Lru;
 use holdfast_common::{HasIno, Ino};
@@ -54,6 +54,7 @@ pub struct PageCache<M: MetaApi> {
     /// Wakes the callers of `run` after each event.
     changed: Notify,
     notes: Notes,
+    outages: Outages,
     agent: agent::SharedAgent,
     lock_holders_count: AtomicU64,
     fingerprints: Mutex<folios::Fingerprints>,
@@ -88,7 +89,7 @@ fn use_of(fh: Fh, handle: &FileHandle) -> HandleUse {
 
 impl<M: MetaApi> PageCache<M> {
     /// So many closed files are remembered. The others lose their pages at the next open.
-    pub fn new(data: Arc<Data<M>>, notes: Notes, closed_max: usize) -> Arc<Self> {
+    pub fn new(data: Arc<Data<M>>, notes: Notes, outages: Outages, closed_max: usize) -> Arc<Self> {
         let table = Table {
             open: HashMap::new(),
             closed: Lru::sparing(closed_max, |kept| kept.resizes > 0 || kept.lock_holder.is_some()),
@@ -101,6 +102,7 @@ impl<M: MetaApi> PageCache<M> {
             table: Mutex::new(table),
             changed: Notify::new(),
             notes,
+            outages,
             agent: agent::SharedAgent::default(),
             lock_holders_count: AtomicU64::new(0),
             fingerprints: Mutex::default(),

@@ -41,15 +41,7 @@ impl<M: MetaApi> PageCache<M> {
             if end == fill.range.end {
                 break pieces;
             }
-            let decide = |pages: &mut Pages, known, now| {
-                let holds_count = pages.holds_count();
-                let next = pages.hold_short_fill(&fill, end, &mut hold, known, now);
-                if pages.holds_count() != holds_count {
-                    self.changed.notify_waiters();
-                }
-                next
-            };
-            match self.run(ino, decide).await {
+            match self.hold_short_fill(ino, &fill, end, &mut hold).await {
                 Some(ShortRead::ReadAgain) => {}
                 Some(ShortRead::DropFrom(start)) => {
                     Box::pin(self.drop_written(ino, Route::Direct, &(start..u64::MAX))).await;
@@ -71,6 +63,27 @@ impl<M: MetaApi> PageCache<M> {
         self.record_pages(ino, &fill.range, &pieces);
         self.bound_bases();
         Ok(pieces)
+    }
+
+    /// As `Pages::hold_short_fill`. In an outage, the holder of the inode's lock may be waiting for the cluster or the
+    /// store, and not for the fill. So the timeout begins anew.
+    async fn hold_short_fill(self: &Arc<Self>, ino: Ino, fill: &Fill, end: u64, hold: &mut Hold) -> Option<ShortRead> {
+        loop {
+            let decide = |pages: &mut Pages, known, now| {
+                let holds_count = pages.holds_count();
+                let next = pages.hold_short_fill(fill, end, hold, known, now);
+                if pages.holds_count() != holds_count {
+                    self.changed.notify_waiters();
+                }
+                next
+            };
+            tokio::select! {
+                biased;
+                verdict = self.run(ino, decide) => return verdict,
+                () = self.outages.wait_for_one() => {}
+            }
+            hold.restart_timeout();
+        }
     }
 
     /// Returns when a read of `Route::Direct` may get its reply.

@@ -20,7 +20,7 @@ pub(super) use calls::LOCK_XATTR;
 use futures::future::BoxFuture;
 use holdfast_common::Ino;
 use holdfast_daemon::pool::Pool;
-use holdfast_vfs::{Agent, AgentError, AgentFile, process::Status};
+use holdfast_vfs::{Agent, AgentError, AgentFile, Outages, process::Status};
 use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socketpair};
 use parking_lot::Mutex;
@@ -88,25 +88,6 @@ fn open_apart(
     child::receive(ours.as_fd())
 }
 
-/// Once `work` has begun, it ends also if nobody waits for it.
-async fn run_on<T: Send + 'static>(
-    pool: &Pool,
-    work: impl FnOnce() -> Result<T, Errno> + Send + 'static,
-) -> Result<T, Errno> {
-    let (begin, mut begun) = oneshot::channel();
-    let (done, result) = oneshot::channel();
-    pool.execute(move || {
-        if begin.send(()).is_ok() {
-            drop(done.send(work()));
-        }
-    });
-    if tokio::time::timeout(QUEUE_TIMEOUT, &mut begun).await.is_err() {
-        begun.close();
-        begun.try_recv().map_err(|_| Errno::EAGAIN)?;
-    }
-    result.await.unwrap_or(Err(Errno::EIO))
-}
-
 fn c_string(text: impl Into<Vec<u8>>) -> CString {
     CString::new(text).unwrap_or_default()
 }
@@ -139,16 +120,19 @@ pub(crate) struct MountAgent(Arc<Mount>);
 struct Mount {
     root: RootFinder,
     map: InoMap,
+    /// In an outage, a call may wait for the cluster, or for a lock whose holder does so. That is no deadlock.
+    outages: Outages,
     opens: Pool,
     stats: Pool,
     locks: Pool,
 }
 
 impl MountAgent {
-    pub fn new(root: RootFinder, map: InoMap) -> io::Result<MountAgent> {
+    pub fn new(root: RootFinder, map: InoMap, outages: Outages) -> io::Result<MountAgent> {
         Ok(MountAgent(Arc::new(Mount {
             root,
             map,
+            outages,
             opens: pool::start(1)?,
             // A statx may wait for a page until a second one has lowered the size further.
             stats: pool::start(2)?,
@@ -158,9 +142,29 @@ impl MountAgent {
 }
 
 impl Mount {
+    /// Once `work` has begun, it ends also if nobody waits for it.
+    async fn run_on<T: Send + 'static>(
+        &self,
+        pool: &Pool,
+        work: impl FnOnce() -> Result<T, Errno> + Send + 'static,
+    ) -> Result<T, Errno> {
+        let (begin, mut begun) = oneshot::channel();
+        let (done, result) = oneshot::channel();
+        pool.execute(move || {
+            if begin.send(()).is_ok() {
+                drop(done.send(work()));
+            }
+        });
+        if self.outages.timeout(QUEUE_TIMEOUT, &mut begun).await.is_none() {
+            begun.close();
+            begun.try_recv().map_err(|_| Errno::EAGAIN)?;
+        }
+        result.await.unwrap_or(Err(Errno::EIO))
+    }
+
     async fn open(self: Arc<Self>, ino: Ino, generation: u64) -> Result<File, Errno> {
         let mount = self.clone();
-        let root = run_on(&self.opens, move || mount.root.open()).await?;
+        let root = self.run_on(&self.opens, move || mount.root.open()).await?;
         let descriptor = match self.open_by_handle(root.clone(), ino, generation).await {
             Err(errno) if !is_transient(errno) => self.open_by_name(root.clone(), ino).await?,
             result => result?,
@@ -178,7 +182,7 @@ impl Mount {
                 calls::enter(root).and_then(|()| calls::open_by_handle(node, generation))
             })
         };
-        run_on(&self.opens, open).await
+        self.run_on(&self.opens, open).await
     }
 
     async fn open_by_name(&self, root: Arc<OwnedFd>, ino: Ino) -> Result<OwnedFd, Errno> {
@@ -188,7 +192,7 @@ impl Mount {
             let root = root.as_raw_fd();
             open_apart(purpose, Some(root), &|| calls::open_by_name(root, &name))
         };
-        tokio::time::timeout(LOOKUP_TIMEOUT, run_on(&self.opens, open)).await.unwrap_or(Err(Errno::ETIMEDOUT))
+        self.outages.timeout(LOOKUP_TIMEOUT, self.run_on(&self.opens, open)).await.unwrap_or(Err(Errno::ETIMEDOUT))
     }
 }
 
@@ -249,11 +253,11 @@ impl AgentFile for File {
 
     fn stat(self: Arc<Self>) -> BoxFuture<'static, Result<(), AgentError>> {
         let mount = self.mount.clone();
-        Box::pin(async move { run_on(&mount.stats, move || self.stat_blocking()).await.map_err(error_of) })
+        Box::pin(async move { mount.run_on(&mount.stats, move || self.stat_blocking()).await.map_err(error_of) })
     }
 
     fn lock(self: Arc<Self>) -> BoxFuture<'static, Result<(), AgentError>> {
         let mount = self.mount.clone();
-        Box::pin(async move { run_on(&mount.locks, move || self.lock_blocking()).await.map_err(error_of) })
+        Box::pin(async move { mount.run_on(&mount.locks, move || self.lock_blocking()).await.map_err(error_of) })
     }
 }

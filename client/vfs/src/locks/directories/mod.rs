@@ -15,9 +15,8 @@ use super::Locks;
 use crate::base::Base;
 use crate::process::open_files::Inspector;
 use crate::process::tree;
-use crate::{Fh, RequestContext, VfsOptions};
+use crate::{Fh, Outages, RequestContext, VfsOptions};
 use holdfast_common::Ino;
-use holdfast_data::Data;
 use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use holdfast_proto::features::Feature;
@@ -29,13 +28,11 @@ use tokio::sync::Notify;
 
 /// The mount cannot tell whether a program has asked with LOCK_NB. So a request waits this long, and then fails.
 const GRANT_TIMEOUT: Duration = Duration::from_secs(10);
-/// If the cluster or the store has been silent for so long, the lock may be waiting for it.
-const SILENCE_MIN: Duration = Duration::from_millis(500);
 
 /// The open directories of one mount.
 pub(crate) struct DirectoryLocks<M: MetaApi> {
     meta: Arc<M>,
-    data: Arc<Data<M>>,
+    outages: Outages,
     options: VfsOptions,
     table: Mutex<Table>,
     /// Unset if /proc cannot show who has files open, as for a library.
@@ -49,7 +46,7 @@ impl<M: MetaApi> DirectoryLocks<M> {
     pub(crate) fn new(base: &Base<M>) -> Self {
         DirectoryLocks {
             meta: base.meta.clone(),
-            data: base.data.clone(),
+            outages: base.outages.clone(),
             options: base.options.clone(),
             table: Mutex::default(),
             inspector: OnceLock::new(),
@@ -126,7 +123,7 @@ impl<M: MetaApi> DirectoryLocks<M> {
             return Ok(());
         }
         let lineage = tree::lineage(thread).await.unwrap_or_default();
-        let mut timeout = std::pin::pin!(self.grant_timeout());
+        let mut timeout = std::pin::pin!(self.outages.sleep(GRANT_TIMEOUT));
         loop {
             let changed = changed.notified();
             let mut own = table.lock().uncovered();
@@ -145,18 +142,6 @@ impl<M: MetaApi> DirectoryLocks<M> {
                     self.refuse(&own);
                     return Err(FsErrno::Busy);
                 }
-            }
-        }
-    }
-
-    /// Ends when the cluster and the store have worked for `GRANT_TIMEOUT` without a break.
-    async fn grant_timeout(&self) {
-        let mut since = tokio::time::Instant::now();
-        while since.elapsed() < GRANT_TIMEOUT {
-            tokio::time::sleep(SILENCE_MIN).await;
-            let store = self.data.upload_stall().map(|wait| wait.time).unwrap_or_default();
-            if self.meta.longest_wait().max(store) >= SILENCE_MIN {
-                since = tokio::time::Instant::now();
             }
         }
     }

@@ -35,7 +35,7 @@ use crate::open_files::OpenFiles;
 use crate::pages::PageCache;
 use crate::process::open_files::Inspector;
 use crate::process::tree;
-use crate::{Caller, Fh, LockOwner, RequestContext, VfsOptions};
+use crate::{Caller, Fh, LockOwner, Outages, RequestContext, VfsOptions};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
@@ -57,7 +57,8 @@ use tokio::sync::{Notify, OnceCell};
 /// its lock is lost.
 const SESSION_PROBE_AFTER: Duration = Duration::from_secs(2);
 const SESSION_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Changes wait this long for the first scan after a loss. Then no holder counts as visible.
+/// Changes wait this long for the first scan after a loss. Then no holder counts as visible. An outage does not count,
+/// because the scan waits for each process whose execve(2) is saving a file.
 const FIRST_SCAN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The lost locks of one client.
@@ -65,6 +66,7 @@ pub struct Fence<M: MetaApi> {
     meta: Arc<M>,
     data: Arc<Data<M>>,
     options: VfsOptions,
+    outages: Outages,
     inodes: Arc<Inodes>,
     pages: Arc<PageCache<M>>,
     files: Arc<OpenFiles>,
@@ -138,6 +140,7 @@ impl<M: MetaApi> Fence<M> {
             meta: base.meta.clone(),
             data: base.data.clone(),
             options: base.options.clone(),
+            outages: base.outages.clone(),
             inodes: base.inodes.clone(),
             pages: base.pages.clone(),
             files: base.files.clone(),
@@ -202,8 +205,7 @@ impl<M: MetaApi> Fence<M> {
     async fn visible_holders(&self, lost: &LostLock) -> Option<Holders> {
         self.inspector.get()?;
         let mut scans = lost.holders.subscribe();
-        let holders =
-            tokio::time::timeout(FIRST_SCAN_TIMEOUT, scans.wait_for(Option::is_some)).await.ok()?.ok()?.clone();
+        let holders = self.outages.timeout(FIRST_SCAN_TIMEOUT, scans.wait_for(Option::is_some)).await?.ok()?.clone();
         holders.filter(|holders| !holders.processes.is_empty())
     }
 
@@ -427,5 +429,22 @@ mod tests {
         meta.session.store(2, SeqCst);
         assert_eq!(fence.may_change(RequestContext::NONE, 0).await, Ok(Some(SessionId::new(2))));
         assert_eq!(meta.call_count(), 0, "there was no lock to reclaim");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_wait_for_the_first_scan_does_not_count_an_outage() {
+        let meta = FakeMeta::new(|_| say(&pb::Empty {}));
+        let base = base(&meta, VfsOptions::default());
+        let table = Arc::new(LockTable::new(base.inodes.clone(), base.notes.clone()));
+        let fence = Fence::new(&base, table, Arc::new(DirectoryLocks::new(&base)));
+        fence.set_inspector(Inspector::new(crate::Device { major: 0, minor: 1 }).expect("/proc is this process's"));
+        let lost = fence.add(Ino::new(7), LockOwner::new(1), Holder::default());
+        let mut holders = std::pin::pin!(fence.visible_holders(&lost));
+
+        *meta.longest_wait.lock() = Duration::from_secs(1);
+        assert!(tokio::time::timeout(3 * FIRST_SCAN_TIMEOUT, &mut holders).await.is_err(), "everybody is fenced");
+
+        *meta.longest_wait.lock() = Duration::ZERO;
+        assert!(holders.await.is_none());
     }
 }

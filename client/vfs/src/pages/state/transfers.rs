@@ -56,6 +56,14 @@ pub struct Fill {
 pub struct Hold {
     is_held: bool,
     stall: Stall,
+    /// The same since the last outage.
+    timeout: Stall,
+}
+
+impl Hold {
+    pub(crate) fn restart_timeout(&mut self) {
+        self.timeout = Stall::default();
+    }
 }
 
 /// What to do with the bytes for a fill that has met the end of the file.
@@ -269,16 +277,15 @@ impl Pages {
     ) -> Next<ShortRead> {
         let coming = self.running.as_ref().map_or(0, |running| running.known.size);
         let is_safe = end >= self.kept.bounds.max.max(self.size).max(coming) || planted(Bug::HastyShortRead);
-        if hold.stall.total() > STORE_BLOCKED_AFTER {
+        let is_stalled = !self.is_attaching() && !self.agent.needs_quiet();
+        if hold.stall.measure(is_stalled, now) > STORE_BLOCKED_AFTER {
             self.kept.bounds.end_store_blocked_by(&fill.range);
         }
         let verdict = match self.agent.has_failed(now) {
             _ if is_safe => ShortRead::Answer,
             _ if end != known.size.max(fill.range.start) => ShortRead::ReadAgain,
             true => ShortRead::Refuse,
-            false if hold.stall.measure(!self.is_attaching() && !self.agent.needs_quiet(), now) > HOLD_TIMEOUT => {
-                ShortRead::Refuse
-            }
+            false if hold.timeout.measure(is_stalled, now) > HOLD_TIMEOUT => ShortRead::Refuse,
             false => match self.unblock_write(fill, end, known, now) {
                 Some(Next::Done(ShortRead::Answer)) => ShortRead::Answer,
                 next => {
