@@ -56,6 +56,16 @@ fn a_past_moment_needs_a_backup_and_has_many_spellings() {
         fails 2 holdfast backup --pin soon; says 'holdfast: "soon" is not a time'"#);
 }
 
+/// jiff leaves the names below posix/ out of the system's database.
+#[test]
+fn a_local_time_is_read_in_a_zone_of_the_posix_folder() {
+    Scene::start("").sh(r#"
+        for zone in Europe/Berlin posix/Europe/Berlin :posix/Europe/Berlin; do
+            TZ=$zone fails 2 holdfast backup --pin '2026-10-25 02:30'; says 'add the offset, +02:00 or +01:00'
+        done
+        TZ=posix/Europe/Nowhere fails 2 holdfast backup --pin '2026-10-25 02:30'; says 'TZ names no known zone'"#);
+}
+
 #[test]
 fn downloaded_keys_work_and_a_mistyped_secret_is_named() {
     let (mut scene, bucket) = (Scene::start(""), OpenBucket::start());
