@@ -19,7 +19,7 @@ use tokio::time::Instant;
 /// Between two queries whether all clients have answered: half of the time so far, within these limits.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
-/// Each new leader begins again.
+/// Each new leader begins again. An outage does not count.
 const INQUIRY_MAX: Duration = Duration::from_secs(60);
 const REPORTS_MAX: usize = 8;
 
@@ -45,17 +45,22 @@ impl<M: MetaApi> Vfs<M> {
         }
         let asker = Some(pb::WhoAsker { handle: fh.0, pid: tree::process_of(caller.pid) });
         let ask = pb::WhoQuery { ino: ino.get(), inquiry: random::number(), asker };
+        let clients = self.outages().timeout(INQUIRY_MAX, self.inquire(caller, ask)).await.ok_or(FsErrno::Busy)??;
+        let report: Arc<str> = report(&clients).to_string().into();
+        self.who_reports.lock().insert(fh, report.clone());
+        Ok(report)
+    }
+
+    /// Repeats the query until the leader has the answers of all clients.
+    async fn inquire(&self, caller: Caller, ask: pb::WhoQuery) -> Result<Vec<pb::WhoClient>, ClientError> {
         let began = Instant::now();
-        while began.elapsed() < INQUIRY_MAX {
+        loop {
             let reply = self.meta.query(&caller.creds(), ask).await?.reply;
             if reply.is_complete {
-                let report: Arc<str> = report(&reply.clients).to_string().into();
-                self.who_reports.lock().insert(fh, report.clone());
-                return Ok(report);
+                return Ok(reply.clients);
             }
             tokio::time::sleep((began.elapsed() / 2).clamp(PAUSE_MIN, PAUSE_MAX)).await;
         }
-        Err(FsErrno::Busy.into())
     }
 }
 
@@ -108,4 +113,24 @@ fn lock(client: &pb::WhoClient, used: &pb::LockUse) -> Value {
     shown["first_byte"] = range.first.into();
     shown["last_byte"] = Some(range.last).filter(|last| *last != LOCK_LAST_BYTE).into();
     shown
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::VfsOptions;
+    use crate::test_meta::{FakeMeta, say, vfs};
+
+    #[tokio::test(start_paused = true)]
+    async fn an_inquiry_does_not_count_an_outage() {
+        let meta = FakeMeta::new(|_| say(&pb::WhoHasReply::default()));
+        let vfs = vfs(&meta, VfsOptions::default());
+        let mut report = std::pin::pin!(vfs.who(Caller::ROOT, Ino::new(7), Fh(1), 0));
+
+        *meta.longest_wait.lock() = Duration::from_secs(1);
+        assert!(tokio::time::timeout(2 * INQUIRY_MAX, &mut report).await.is_err(), "the inquiry has failed");
+
+        *meta.longest_wait.lock() = Duration::ZERO;
+        assert_eq!(report.await, Err(FsErrno::Busy.into()));
+    }
 }
