@@ -17,9 +17,11 @@ pub mod object;
 mod outage;
 pub mod read;
 pub mod replica;
+mod retries;
 pub mod staging;
 mod store;
 
 pub use bucket::{Bucket, Listed};
 pub use error::{BlockError, Flaw};
+pub use retries::Retries;
 pub use store::BlockStore;

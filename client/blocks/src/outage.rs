@@ -6,6 +6,7 @@ use crate::error::BlockError;
 use crate::keys::BlockName;
 use crate::object::rates::Flow;
 use crate::object::{Body, ObjectError};
+use crate::retries;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use std::time::{Duration, Instant};
@@ -79,7 +80,7 @@ impl<'a> Wait<'a> {
                 self.since += Duration::from_nanos(1);
             }
         }
-        tokio::time::sleep(PAUSE).await;
+        retries::pause(PAUSE).await;
     }
 }
 

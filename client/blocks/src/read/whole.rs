@@ -4,6 +4,7 @@
 use super::Block;
 use crate::cache::{BlockCache, BlockId};
 use crate::object::Priority;
+use crate::retries::{self, Retries};
 use crate::{BlockError, BlockStore, Flaw};
 use bytes::Bytes;
 use futures::FutureExt;
@@ -27,12 +28,12 @@ pub struct Blocks {
     pub store: BlockStore,
     pub cache: Box<dyn BlockCache>,
     fetches: Mutex<HashMap<BlockId, Fetch>>,
-    coming: Semaphore,
+    coming: Arc<Semaphore>,
 }
 
 impl Blocks {
     pub fn new(store: impl Into<BlockStore>, cache: Box<dyn BlockCache>) -> Self {
-        let coming = Semaphore::new(memory::fitted_for_blocks(COMING_BYTES_MAX));
+        let coming = Arc::new(Semaphore::new(memory::fitted_for_blocks(COMING_BYTES_MAX)));
         Blocks { store: store.into(), cache, fetches: Mutex::default(), coming }
     }
 
@@ -66,9 +67,10 @@ impl Blocks {
             return fetch.clone();
         }
         let blocks = self.clone();
+        let retries = Retries::current();
         let task = task::spawn(async move {
-            let _room = blocks.coming.acquire_many(block.len.min(BLOCK_BYTES_MAX)).await;
-            let result = blocks.read_verified(block).await;
+            let read = retries.scope(blocks.read_verified(block).boxed());
+            let result = retries::with_memory(blocks.coming.clone(), block.len.min(BLOCK_BYTES_MAX), read).await;
             if let Ok(bytes) = &result {
                 blocks.cache.insert(block.id, bytes.clone());
             }
