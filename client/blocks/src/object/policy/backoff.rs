@@ -3,6 +3,7 @@
 
 use super::attempt::Attempt;
 use crate::object::{Cause, ObjectError};
+use crate::retries::{self, Retries};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use holdfast_common::metrics;
@@ -94,6 +95,7 @@ impl RetryPolicy {
             current
                 .report(answer.as_ref().is_some_and(|answer| !answer.as_ref().is_err_and(ObjectError::is_retryable)));
             left = left.saturating_sub(progress.idle());
+            let is_left_to_caller = answer.is_some() && Retries::current() == Retries::ByCaller;
             let failure = match answer {
                 Some(Err(failure)) if failure.is_retryable() => failure,
                 Some(answer) => {
@@ -115,7 +117,7 @@ impl RetryPolicy {
             let asked = if let ObjectError::Busy { retry_after, .. } = failure { retry_after } else { Duration::ZERO };
             let pause = self.pause(attempt, asked).min(left);
             attempt += 1;
-            if is_last {
+            if is_last || is_left_to_caller {
                 return Err(
                     match failure.map_detail(|detail| format!("{what} {key}: {detail} (tried {attempt} times)")) {
                         ObjectError::Busy { reason, .. } => ObjectError::Unavailable(reason),
@@ -125,7 +127,7 @@ impl RetryPolicy {
             }
             explain_wait(&failure);
             tracing::debug!(what, key, attempt, reason = %failure, "the object store failed, retrying");
-            tokio::time::sleep(pause).await;
+            retries::pause(pause).await;
             left -= pause;
         }
     }
