@@ -17,11 +17,13 @@ use holdfast_proto::pb::{self, proxy_blocks_client::ProxyBlocksClient};
 use parking_lot::Mutex;
 use std::ops::Range;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 const BUSY_PAUSE: Duration = Duration::from_millis(100);
+/// A proxy that has served nothing for so long may be cut off from the store, so the next one is tried.
+const FAILING_MAX: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
 struct Connection {
@@ -29,6 +31,8 @@ struct Connection {
     /// The proxy of the stream when this connection was made.
     preferred: Option<String>,
     client: ProxyBlocksClient<Channel>,
+    /// The first request that the proxy could not serve since the last one that it has served.
+    failing_since: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug, Default)]
@@ -74,7 +78,8 @@ impl ProxyStore {
         };
         match proxy::connect(&addr, token).await {
             Ok(channel) => {
-                let connection = Arc::new(Connection { addr, preferred, client: ProxyBlocksClient::new(channel) });
+                let client = ProxyBlocksClient::new(channel);
+                let connection = Arc::new(Connection { addr, preferred, client, failing_since: Mutex::default() });
                 *self.state.lock() = State { connection: Some(connection.clone()), failed: None };
                 Ok(connection)
             }
@@ -87,6 +92,21 @@ impl ProxyStore {
         }
     }
 
+    /// The next request goes to another proxy.
+    fn leave(&self, connection: &Arc<Connection>) {
+        let mut state = self.state.lock();
+        if state.connection.take_if(|current| Arc::ptr_eq(current, connection)).is_some() {
+            state.failed = Some(connection.addr.clone());
+        }
+    }
+
+    fn outcome<T>(&self, connection: &Arc<Connection>, key: &str, reply: Result<T, Status>) -> Result<T, ObjectError> {
+        if reply.is_ok() {
+            *connection.failing_since.lock() = None;
+        }
+        reply.map_err(|status| self.error(connection, key, &status))
+    }
+
     /// After a failure of the proxy or of its connection, the next request goes to another one.
     fn error(&self, connection: &Arc<Connection>, key: &str, status: &Status) -> ObjectError {
         let why = format!("proxy {}: {}", connection.addr, describe(status));
@@ -94,18 +114,22 @@ impl ProxyStore {
         match std::error::Error::source(status).is_none().then_some(status.code()) {
             Some(Code::NotFound) => ObjectError::NotFound(key.to_owned()),
             Some(Code::ResourceExhausted) => ObjectError::new(Cause::Full, why),
-            Some(Code::Aborted) => ObjectError::busy(why, BUSY_PAUSE),
-            // The store has refused a put, as it may for a moment while keys or a policy change.
+            // The proxy is busy, or its store is away.
+            Some(Code::Aborted) => {
+                let failing_for = connection.failing_since.lock().get_or_insert_with(Instant::now).elapsed();
+                if failing_for >= FAILING_MAX {
+                    self.leave(connection);
+                }
+                ObjectError::busy(why, BUSY_PAUSE)
+            }
+            // The store has refused the request, as it may for a moment while keys or a policy change.
             Some(Code::FailedPrecondition) => match ObjectError::new(Cause::Denied, why) {
                 ObjectError::Refused(reason) => ObjectError::Unavailable(reason),
                 error => error,
             },
             Some(Code::AlreadyExists | Code::InvalidArgument | Code::PermissionDenied) => ObjectError::refused(why),
             _ => {
-                let mut state = self.state.lock();
-                if state.connection.take_if(|current| Arc::ptr_eq(current, connection)).is_some() {
-                    state.failed = Some(connection.addr.clone());
-                }
+                self.leave(connection);
                 ObjectError::unavailable(why)
             }
         }
@@ -142,7 +166,7 @@ impl Backend for ProxyStore {
         let part = move |data| pb::BlockPart { key: std::mem::take(&mut name), data };
         let parts = stream::iter(pieces(vec![body.bytes], PART_BYTES, Attempt::current().progress.clone()).map(part));
         let put = connection.client.clone().put(parts).await;
-        put.map(|_| Put::Stored).map_err(|status| self.error(&connection, key, &status))
+        self.outcome(&connection, key, put).map(|_| Put::Stored)
     }
 
     async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, ObjectError> {
@@ -150,7 +174,7 @@ impl Backend for ProxyStore {
         let connection = self.connection().await?;
         let session = self.meta()?.session();
         let request = pb::ReadBlockRequest { session, key: key.to_owned(), from: range.start, to: range.end };
-        receive(&connection, request).await.map_err(|status| self.error(&connection, key, &status))
+        self.outcome(&connection, key, receive(&connection, request).await)
     }
 
     async fn head(&self, _key: &str) -> Result<u64, ObjectError> {
