@@ -1,17 +1,19 @@
 //! Reads and puts blocks for a token. It reads only bytes that a file of its directory shows, and the blocks of its own
 //! live sessions. It puts only those blocks, and never replaces an object.
+//!
+//! The holder repeats a failed request, and the proxy does not. So nobody holds memory while waiting for the store.
 
 use super::holder::{ANSWER_LASTS, Holder};
 use super::memory::Loan;
 use super::{Proxy, count_refusal, unavailable};
 use crate::PART_BYTES;
 use bytes::Bytes;
-use futures::stream;
+use futures::{FutureExt, stream};
 use holdfast_blocks::buffer::AlignedBuf;
 use holdfast_blocks::codec::sums;
 use holdfast_blocks::keys::BlockName;
 use holdfast_blocks::object::{ObjectError, Priority, Put};
-use holdfast_blocks::{BlockError, Flaw};
+use holdfast_blocks::{BlockError, Flaw, Retries};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
@@ -30,7 +32,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Code, Request, Response, Status, Streaming};
 
 /// For each part of a block. A client that stalls must not keep the proxy's memory.
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
@@ -84,11 +86,11 @@ async fn room(proxy: &Proxy, holder: &Holder, len: u32) -> Loan {
 }
 
 /// The bytes of a block in the bucket. None: it is missing or damaged.
-async fn stored(proxy: &Proxy, name: BlockName) -> Result<Option<Bytes>, Status> {
+async fn stored(proxy: &Proxy, name: BlockName) -> Result<Option<Bytes>, ObjectError> {
     match proxy.bucket.get(name).await {
         Ok(object) => Ok(Flaw::check(name, None, &object).ok()),
         Err(BlockError::Flawed(..)) => Ok(None),
-        Err(BlockError::Store(error)) => Err(unavailable("read a block back", &error)),
+        Err(BlockError::Store(error)) => Err(error),
     }
 }
 
@@ -98,7 +100,10 @@ pub async fn checksum(proxy: &Proxy, holder: &Holder, name: BlockName) -> Result
         return Ok(Some(*known));
     }
     let _room = room(proxy, holder, name.len).await;
-    let found = stored(proxy, name).await?.map(|block| sums::crc32c(&block));
+    // Any failure ends the holder's stream, so this read keeps its retries. A refusal does not show that the block is
+    // missing, and must not cost the commit.
+    let block = stored(proxy, name).await.map_err(|error| unavailable("read a block back", &error))?;
+    let found = block.map(|block| sums::crc32c(&block));
     Ok(found.inspect(|crc32c| proxy.checksums.lock().insert(name, *crc32c)))
 }
 
@@ -122,19 +127,30 @@ pub struct Blocks {
     pub connection: CancellationToken,
 }
 
-/// The proxy does not repeat a refused put, so the holder does that for one round.
-fn store_error(error: &ObjectError) -> Status {
+/// Tells the holder what to do about a failure of the store: wait, repeat the request for one round, or fail.
+fn store_error(action: &'static str, error: &ObjectError) -> Status {
     if error.is_full() {
         return Status::resource_exhausted("the object store has no room");
     }
-    let status = unavailable("store a block", error);
-    if error.is_outage() { status } else { Status::failed_precondition(status.message()) }
+    let code = if error.is_outage() {
+        Code::Aborted
+    } else if error.is_retryable() {
+        Code::FailedPrecondition
+    } else {
+        Code::PermissionDenied
+    };
+    Status::new(code, unavailable(action, error).message())
 }
 
-/// The holder waits only for a store that is away. The store's own refusal of a read fails the program.
-fn read_error(error: &ObjectError) -> Status {
-    let status = unavailable("read a block", error);
-    if error.is_outage() { status } else { Status::permission_denied(status.message()) }
+/// The bucket takes each refusal of a conditional put for final. But keys or a policy may be changing, and expired
+/// credentials or a wrong clock are an outage.
+fn put_error(error: ObjectError) -> Status {
+    let is_from_store = error.cause().is_some();
+    let error = match error {
+        ObjectError::Refused(reason) if is_from_store => ObjectError::Unavailable(reason),
+        error => error,
+    };
+    store_error("store a block", &error)
 }
 
 /// The same answer for all causes, so that it tells nothing about what the token may not see.
@@ -170,7 +186,7 @@ impl Blocks {
                 tracing::warn!(token = self.holder.id, ino = placement.ino, %error, "a block is damaged or gone");
                 Err(not_shown())
             }
-            Err(ClientError::Object(error)) => Err(read_error(&error)),
+            Err(ClientError::Object(error)) => Err(store_error("read a block", &error)),
             Err(error) => Err(unavailable("read a block", &error)),
         }
     }
@@ -183,7 +199,7 @@ impl Blocks {
         match self.proxy.bucket.get_range(name, range, Priority::Demand).await {
             Ok(bytes) => Ok(vec![bytes]),
             Err(BlockError::Flawed(..)) => Err(not_shown()),
-            Err(BlockError::Store(error)) => Err(read_error(&error)),
+            Err(BlockError::Store(error)) => Err(store_error("read a block", &error)),
         }
     }
 
@@ -196,34 +212,41 @@ impl Blocks {
         }
     }
 
-    async fn store(&self, name: BlockName, block: Bytes) -> Result<(), Status> {
-        if !takes_writers(self.proxy.clone()).await.map_err(|error| store_error(&error))? {
+    async fn check_store(&self) -> Result<(), Status> {
+        if !takes_writers(self.proxy.clone()).await.map_err(put_error)? {
             return Err(refuse_put(Status::permission_denied("the object store has no conditional PUT")));
         }
+        Ok(())
+    }
+
+    async fn store(&self, name: BlockName, block: Bytes) -> Result<(), Status> {
         let charged = name.len.max(BLOCK_BYTES_CHARGED_MIN).into();
-        if !self.holder.uploads.lock().put(charged, Instant::now()) {
+        if !self.holder.uploads.lock().begin_put(name, charged, Instant::now()) {
             self.holder.report_refused_upload().await;
             let why = "the token may upload ten times its capacity in an hour: `holdfast token extend --capacity` allows more";
             return Err(refuse_put(Status::resource_exhausted(why)));
         }
         let (body, crc32c) = sums::seal(block.clone());
-        match self.proxy.bucket.put_new(name, body).await {
-            Ok(Put::Stored) => {}
-            Ok(Put::Exists) => match stored(&self.proxy, name).await? {
-                Some(old) if old == block => {}
-                Some(_) => return Err(refuse_put(Status::already_exists("the block exists, with other bytes"))),
-                None => return Err(Status::unavailable("another put of this block is under way")),
-            },
-            Err(error) => {
-                if error.is_full() {
-                    self.holder.uploads.lock().refund(charged);
-                }
-                return Err(store_error(&error));
-            }
+        let put = self.proxy.bucket.put_new(name, body).await;
+        if put.as_ref().is_err_and(ObjectError::is_refusal) {
+            self.holder.uploads.lock().refund(name);
         }
+        if put.map_err(put_error)? == Put::Exists {
+            self.compare(name, &block).await?;
+        }
+        self.holder.uploads.lock().end_put(name);
         self.proxy.checksums.lock().insert(name, crc32c);
         metrics::counter!(PROXY_BYTES, "op" => "put").increment(name.len.into());
         Ok(())
+    }
+
+    /// A put that has found an object succeeds if the bytes are equal.
+    async fn compare(&self, name: BlockName, block: &Bytes) -> Result<(), Status> {
+        match stored(&self.proxy, name).await.map_err(|error| store_error("read a block back", &error))? {
+            Some(old) if old == block => Ok(()),
+            Some(_) => Err(refuse_put(Status::already_exists("the block exists, with other bytes"))),
+            None => Err(Status::aborted("another put of this block is under way")),
+        }
     }
 }
 
@@ -258,7 +281,7 @@ impl ProxyBlocks for Blocks {
         let loan = room(&self.proxy, &self.holder, len.max(self.proxy.block_bytes / 4)).await;
         // A task keeps the loan during the fetch, also if the client resets its call.
         let (done, fetched) = oneshot::channel();
-        let fetch = self.clone().fetch(request);
+        let fetch = Retries::ByCaller.scope(self.clone().fetch(request).boxed());
         task::spawn(async move { drop(done.send((fetch.await, loan))) });
         let (runs, loan) = fetched.await.map_err(|error| unavailable("read a block", &error))?;
         let mut parts = Vec::new();
@@ -287,12 +310,14 @@ impl ProxyBlocks for Blocks {
             Some(name) if self.is_own(name).await? => name,
             _ => return Err(denied()),
         };
+        Retries::ByCaller.scope(self.check_store().boxed()).await?;
         let loan = room(&self.proxy, &self.holder, name.len).await;
         let taken_back = CancellationToken::new();
         loan.await_client(taken_back.clone());
         let block = taken_back.run_until_cancelled(receive(first, parts, name.len as usize)).await;
         let block = block.ok_or_else(|| Status::aborted("the block comes too slowly for a busy proxy"))??;
         loan.await_store();
-        self.store(name, block).await.map(|()| Response::new(pb::PutBlockReply {}))
+        Retries::ByCaller.scope(self.store(name, block).boxed()).await?;
+        Ok(Response::new(pb::PutBlockReply {}))
     }
 }
