@@ -87,6 +87,10 @@ impl Imports {
         self.proxy.get_or_init(|| proxy);
     }
 
+    pub fn reads_from_proxy(&self) -> bool {
+        self.proxy.get().is_some()
+    }
+
     /// Remembers where the imported ones of these pieces are, for long enough to read them.
     pub fn note<'a>(&self, pieces: impl IntoIterator<Item = &'a pb::Piece>, block_bytes: u32) {
         self.note_in(None, pieces, block_bytes);

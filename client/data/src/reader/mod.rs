@@ -145,6 +145,10 @@ impl<M: MetaApi> Reader<M> {
 
     /// After a source has failed: whether the bytes were copied into the volume meanwhile, or credentials are new.
     async fn may_go_better(&self, inode: &Arc<Inode>, attempt: &Attempt) -> bool {
+        // A proxy finds both out by itself. And its masked pieces differ with the range of each query.
+        if self.fetcher.store().imports.reads_from_proxy() {
+            return false;
+        }
         let Some(range) = attempt.range() else { return false };
         self.fetcher.forget_slices(inode.ino);
         let again = self.plan(inode, range, View::Dirty).await;
