@@ -1,5 +1,6 @@
 //! A mount on its machine: options, namespaces, privileges, sessions and outages.
 
+pub mod callers;
 pub mod containers;
 pub mod costs;
 pub mod exec;
@@ -18,6 +19,7 @@ mod limits;
 pub mod options;
 pub mod outage;
 pub mod outage_bystanders;
+pub mod partial_outages;
 pub mod past_flags;
 pub mod permissions;
 pub mod pid_namespace;

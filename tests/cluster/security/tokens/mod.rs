@@ -5,6 +5,7 @@ mod hostile;
 mod jobs;
 mod limits;
 mod neighbours;
+mod outages;
 mod removal;
 mod work;
 
