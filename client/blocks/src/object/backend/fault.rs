@@ -26,6 +26,7 @@ pub struct Counts {
 pub struct Faults {
     pub puts_fail: bool,
     pub puts_fail_next: u32,
+    pub puts_refused_next: u32,
     /// This many puts fail as busy, and ask for this pause.
     pub puts_busy: (u32, Duration),
     pub put_fail_percent: u32,
@@ -110,6 +111,10 @@ impl FaultStore {
             if let (count @ 1.., retry_after) = faults.puts_busy {
                 faults.puts_busy.0 = count - 1;
                 return Some(ObjectError::busy("injected: busy", retry_after));
+            }
+            if faults.puts_refused_next > 0 {
+                faults.puts_refused_next -= 1;
+                return Some(ObjectError::refused("injected: refused"));
             }
             if faults.puts_fail_next > 0 {
                 faults.puts_fail_next -= 1;
