@@ -1,6 +1,7 @@
 //! Every kind of object store, on real servers, with injected faults. Run tests/stores/install.sh first; it installs
 //! the servers.
 
+mod absent_disk;
 mod clouds;
 mod connections;
 mod contract;

@@ -244,3 +244,42 @@ fn format_tries_the_place_of_the_backups() {
     proxy.inject("PUT", "/backup-", Fault::DENIED, u32::MAX);
     scene.sh("works holdfast format $FROM; says 'backups will fail'; says backup-remote/");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_object_that_the_reply_to_a_batch_does_not_name_is_not_deleted() {
+    let server = S3Server::start();
+    let (proxy, store) = behind_a_proxy(&StoreConfig::s3(&server), server.port());
+    assert_eq!(store.put(KEY, BODY).await, Ok(()));
+    let reply = "<DeleteResult><Deleted><Key>other</Key></Deleted></DeleteResult>";
+    proxy.inject("POST", "", Fault::Says(200, reply), u32::MAX);
+    assert_eq!(store.delete_all(&[KEY.to_owned(), "other".to_owned()]).await, Ok(()));
+    assert_eq!(store.head(KEY).await, Err(ObjectError::NotFound(KEY.to_owned())));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_folder_of_webdav_that_its_parent_names_is_not_empty_after_a_404() {
+    let server = StoreServer::webdav();
+    let (proxy, store) = behind_a_proxy(&server.config, server.port);
+    assert_eq!(store.put(KEY, BODY).await, Ok(()));
+    for folder in ["", "chunks"] {
+        proxy.inject("PROPFIND", "/chunks", NO_ROUTE, 2);
+        assert_eq!(store.list(folder).await, Ok(vec![(KEY.to_owned(), 1)]));
+    }
+    proxy.inject("PROPFIND", "/chunks", NO_ROUTE, 2);
+    let source = Source::open(&server.config.through(proxy.port).storage(), Arc::default()).expect("opens");
+    let mut listing = source.list();
+    let mut keys = Vec::new();
+    while let Some(entries) = listing.page().await.expect("lists") {
+        keys.extend(entries.into_iter().map(|entry| entry.key));
+    }
+    assert!(keys.iter().any(|key| key.ends_with(KEY.as_bytes())), "{keys:?}");
+}
+
+#[test]
+fn format_refuses_a_folder_whose_name_the_url_would_cut() {
+    let server = S3Server::start();
+    let (scene, _proxy) = scene_behind_a_proxy(&server);
+    scene.sh(r"for name in 'a#b' 'a?b' 'a\b'; do
+        fails 2 holdfast format --storage s3 --bucket $URL/$name; says 'write %23'
+    done");
+}

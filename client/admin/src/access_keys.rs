@@ -4,6 +4,7 @@
 use crate::Operator;
 use crate::transfer::import::access;
 use crate::volume::keys;
+use crate::volume::storage::Folder;
 use crate::volume::storage::credentials::{StoreOptions, gather, warn_if_they_end};
 use crate::volume::storage::prove;
 use holdfast_blocks::object::spelling::{unmarked, unsigned};
@@ -158,7 +159,12 @@ async fn try_key(one: &Use, new: &pb::Storage, operator: &dyn Operator) -> Resul
         Place::Bucket(role) | Place::Replica(_, role) => role,
     };
     if role == KeyRole::Full {
-        return prove(&pb::VolumeSettings { storage: Some(storage), ..one.settings.clone() }, operator).await;
+        return prove(
+            &pb::VolumeSettings { storage: Some(storage), ..one.settings.clone() },
+            Folder::Existing,
+            operator,
+        )
+        .await;
     }
     let mut settings = one.settings.clone();
     let full = settings.storage.get_or_insert_default();

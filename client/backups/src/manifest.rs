@@ -91,6 +91,12 @@ impl Backup {
         format!("{:012}-{}", self.made, self.uuid.get(..8).unwrap_or_default())
     }
 
+    /// Whether `name` can return this.
+    pub(crate) fn is_name(name: &str) -> bool {
+        let is_hex = |part: &str, len| part.len() == len && part.bytes().all(|byte| byte.is_ascii_hexdigit());
+        name.split_once('-').is_some_and(|(made, uuid)| is_hex(made, 12) && is_hex(uuid, 8))
+    }
+
     pub fn made(&self) -> String {
         rfc3339(self.made)
     }

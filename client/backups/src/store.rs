@@ -30,7 +30,8 @@ use super::segments;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::codec::sums::crc32c;
-use holdfast_blocks::object::{self, ObjectError, Store};
+use holdfast_blocks::keys::volume_prefix;
+use holdfast_blocks::object::{self, Cause, ObjectError, Store};
 use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_proto::pb;
@@ -153,6 +154,8 @@ pub struct Sequence {
 #[derive(Debug)]
 pub struct Backups {
     pub store: Store,
+    /// The bucket.
+    storage: Arc<pb::Storage>,
     /// The keys that encrypt backups. Empty: backups are not encrypted.
     keys: Arc<KeyRing>,
     /// The manifests of the last listing, by key and size. They never change, so each is read once.
@@ -175,7 +178,7 @@ impl Backups {
         rotation: Option<&Arc<object::rotation::Rotation>>,
     ) -> Result<Backups, ClientError> {
         let store = object::open_rotating(storage, &format!("{BACKUPS_PREFIX}{volume}/"), Arc::default(), rotation)?;
-        Ok(Backups { store, keys, manifests: Mutex::default(), damaged: None })
+        Ok(Backups { store, storage: Arc::new(storage.clone()), keys, manifests: Mutex::default(), damaged: None })
     }
 
     /// Reads add the objects with a wrong checksum to `damaged`, and listings treat those as missing.
@@ -184,14 +187,27 @@ impl Backups {
     }
 
     fn uncached(&self, keys: Arc<KeyRing>) -> Backups {
-        Backups { store: self.store.clone(), keys, manifests: Mutex::default(), damaged: self.damaged.clone() }
+        Backups {
+            store: self.store.clone(),
+            storage: self.storage.clone(),
+            keys,
+            manifests: Mutex::default(),
+            damaged: self.damaged.clone(),
+        }
     }
 
-    /// Creates the place for backups.
+    /// Creates the place for backups, if it is missing and the volume's folder is there. In an empty mount point, new
+    /// backups would be hidden when the disk is back.
     ///
     /// # Errors
-    /// The store refuses it.
-    pub async fn prepare(&self) -> Result<(), ClientError> {
+    /// The store refuses it, or its disk is not mounted.
+    pub async fn prepare(&self, volume: &pb::VolumeSettings) -> Result<(), ClientError> {
+        match self.store.check_folder().await {
+            Err(error) if error.is(Cause::NoDirectory) => {}
+            checked => return checked.map_err(store_error),
+        }
+        let blocks = object::open(&self.storage, &volume_prefix(volume), Arc::default())?;
+        blocks.check_folder().await.map_err(store_error)?;
         self.store.prepare().await.map_err(store_error)
     }
 
@@ -210,6 +226,11 @@ impl Backups {
 
     /// The same by a listing of all their objects.
     pub(crate) async fn stored_among(&self, mut listed: Vec<(String, u64)>) -> Result<Vec<Stored>, ClientError> {
+        if let Some((link, _)) = listed.iter().find(|(key, _)| Backup::is_name(key)) {
+            return Err(ClientError::Failed(format!(
+                "backup {link} is a symbolic link or a file: put its directory back, or remove it"
+            )));
+        }
         // A full disk or a killed process leaves an empty object. No sound one is empty.
         listed.retain(|(_, size)| *size > 0);
         segments::drop_incomplete(&mut listed);

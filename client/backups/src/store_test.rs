@@ -25,7 +25,7 @@ async fn only_whole_backups_count_and_old_ones_go() {
     let dir = tempfile::tempdir().expect("directory");
     let storage = pb::Storage { kind: "file".into(), url: dir.path().to_string_lossy().into(), ..Default::default() };
     let backups = Backups::open(&storage, "photos", KeyRing::default()).expect("opens");
-    backups.prepare().await.expect("prepares");
+    backups.store.prepare().await.expect("prepares");
     for made in [100, 200, 300, 400] {
         let mut backup = Backup::of(&settings(), made);
         backups.add_part(&mut backup, vec![pair(b"a"), pair(b"b")]).await.expect("adds");

@@ -6,6 +6,7 @@ use crate::volume::keys;
 use crate::volume::objects::listing::bucket_of;
 use crate::volume::objects::marker::{self, Markers};
 use crate::volume::objects::{pages, sharing};
+use crate::volume::storage::Folder;
 use crate::volume::storage::credentials::{StoreOptions, gather};
 use crate::volume::storage::{BucketOptions, HarmfulRules, place, try_store};
 use crate::{Operator, time};
@@ -122,7 +123,8 @@ async fn prove_place(
         storage.url.clone_from(&there.storage.get_or_insert_default().url);
     }
     let rules = if old.id == 0 { rules } else { HarmfulRules::Warn };
-    rules.judge(&try_store(&there).await?, operator)?;
+    let folder = if old.id == 0 { Folder::New } else { Folder::Existing };
+    rules.judge(&try_store(&there, folder).await?, operator)?;
     if old.id == 0 || place::is_tuned(old.storage.as_ref()) {
         tuning::record(storage, place::tune(&mut there).await);
     }
@@ -160,7 +162,7 @@ async fn refuse_taken(
     }
     sharing::refuse(meta, there, "choose another bucket").await?;
     let backups = Backups::open(&storage, &home.name, KeyRing::default())?;
-    backups.prepare().await?;
+    backups.prepare(there).await?;
     let url = storage.url.trim_end_matches('/');
     let taken =
         || refusal(&format!("another cluster may use {prefix} in that bucket: choose a new place, such as {url}/2"));

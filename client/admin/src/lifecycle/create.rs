@@ -7,6 +7,7 @@ use crate::volume::objects::pages;
 use crate::volume::owner;
 use crate::volume::refusals::exists;
 pub(crate) use crate::volume::refusals::refuse_existing;
+use crate::volume::storage::Folder;
 use crate::volume::storage::credentials::usual_region;
 use crate::volume::storage::{BucketOptions, HarmfulRules, PROOF_DEADLINE_MS, compressed, place, try_store};
 use bytes::Bytes;
@@ -136,14 +137,16 @@ pub(crate) async fn prove_new(
 /// `try_store`. The region may come from the environment, unless that is the region of other buckets.
 async fn try_regions(settings: &mut pb::VolumeSettings) -> Result<Vec<String>, ClientError> {
     let region = settings.storage.as_ref().and_then(usual_region);
-    let (Some(region), Some(storage)) = (region, &mut settings.storage) else { return try_store(settings).await };
+    let (Some(region), Some(storage)) = (region, &mut settings.storage) else {
+        return try_store(settings, Folder::New).await;
+    };
     storage.options.insert("region".to_owned(), region);
-    let error = match try_store(settings).await {
+    let error = match try_store(settings, Folder::New).await {
         Ok(warnings) => return Ok(warnings),
         Err(error) => error,
     };
     settings.storage.get_or_insert_default().options.remove("region");
-    try_store(settings).await.map_err(|_| error)
+    try_store(settings, Folder::New).await.map_err(|_| error)
 }
 
 /// Tries the prefix of the backups, and an object of their size. A failure is only a warning, because backups can go to

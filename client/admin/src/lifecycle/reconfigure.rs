@@ -3,6 +3,7 @@
 use crate::Operator;
 use crate::history::backup::moving;
 use crate::volume::levels::require;
+use crate::volume::storage::Folder;
 use crate::volume::storage::credentials::{StoreOptions, gather, warn_if_they_end};
 use crate::volume::storage::{HarmfulRules, compressed, names, place, read_bucket, relocate, try_store};
 use crate::volume::tree::Tree;
@@ -237,7 +238,9 @@ async fn changed_storage(
         }
     }
     let rules = if options.bucket.is_some() { options.harmful_rules } else { HarmfulRules::Warn };
-    rules.judge(&try_store(&settings).await?, operator)?;
+    let url_of = |volume: &pb::VolumeSettings| volume.storage.as_ref().map(|storage| storage.url.clone());
+    let folder = if url_of(&settings) == url_of(current) { Folder::Existing } else { Folder::New };
+    rules.judge(&try_store(&settings, folder).await?, operator)?;
     if options.bucket.is_some() || options.renews_credentials() {
         crate::volume::keys::warn_of_roles(&settings, operator).await;
     }

@@ -36,7 +36,7 @@ async fn table(dir: &std::path::Path, random: &mut StdRng, has_index: bool) -> (
     let mut storage = pb::Storage { kind: "file".into(), url: dir.to_string_lossy().into(), ..Default::default() };
     storage.options.insert("no_sync".into(), "true".into());
     let backups = Backups::open(&storage, "photos", KeyRing::default()).expect("opens");
-    backups.prepare().await.expect("prepares");
+    backups.store.prepare().await.expect("prepares");
     let mut backup = Backup::of(&pb::VolumeSettings::default(), 100);
     let mut state = random_pairs(random, 500);
     let pairs = wire(&state);

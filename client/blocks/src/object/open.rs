@@ -77,6 +77,7 @@ pub(super) fn open_watched(
         rates,
         // WebDAV servers may report success for an object that they do not have.
         verifies_puts: settings.flag_or(formats::verify_name(storage), is_webdav)?,
+        has_folder: is_webdav || storage.kind == "file",
         ..Policy::default()
     };
     if storage.kind == "file" {

@@ -67,6 +67,7 @@ struct Shared {
     refusals: Arc<Refusals>,
     habits: Arc<Habits>,
     has_atomic_puts: bool,
+    has_folder: bool,
 }
 
 /// What a store behind HTTP shares with its connections.
@@ -97,6 +98,7 @@ impl Store {
             refusals: server.refusals,
             habits: server.habits,
             has_atomic_puts: policy.has_atomic_puts,
+            has_folder: policy.has_folder,
         };
         Store { shared: Arc::new(shared), guard: None }
     }
@@ -302,6 +304,17 @@ impl Store {
         })
     }
 
+    /// Fails with `Cause::NoDirectory` if that place is missing. Later requests do not create it.
+    pub fn check_folder(&self) -> Answer<'_, ()> {
+        Box::pin(async move {
+            if self.shared.has_folder {
+                self.shared.habits.set_folder_required(true);
+                self.list_page("", None).await?;
+            }
+            Ok(())
+        })
+    }
+
     /// Whether an object that can be read is whole and durable.
     pub(crate) fn has_atomic_puts(&self) -> bool {
         self.shared.has_atomic_puts
@@ -347,9 +360,10 @@ impl Store {
     }
 
     /// Retries refusals from the first request on, as if the store had served one, and those of reads as those of puts.
-    /// A program on a mount fails if a request is given up.
+    /// A program on a mount fails if a request is given up. A missing folder is an outage, and is not created.
     pub fn trust_settings(&self) {
         self.shared.refusals.trust_settings();
+        self.shared.habits.set_folder_required(true);
     }
 }
 

@@ -46,9 +46,9 @@ impl Pins {
 }
 
 async fn has_holds(settings: pb::VolumeSettings, now: i64) -> Result<bool, ClientError> {
-    let backups = Backups::open(&settings.storage.unwrap_or_default(), &settings.name, KeyRing::default())?;
+    let backups = Backups::open(&settings.storage.clone().unwrap_or_default(), &settings.name, KeyRing::default())?;
     // An operator may have removed the directory of the expired backups. A full disk refuses this, and is still listed.
-    let _ = backups.prepare().await;
+    let _ = backups.prepare(&settings).await;
     let survey = Survey::new(Vec::new(), &backups.store.list("").await?);
     // The earlier backups may expire while a slow one is written.
     let is_written =

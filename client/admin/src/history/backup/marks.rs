@@ -68,7 +68,7 @@ impl Selected {
             }
             None => backups_of(&settings)?,
         };
-        backups.prepare().await.or_else(super::unless_full)?;
+        backups.prepare(&settings).await.or_else(super::unless_full)?;
         let is_in_replica = replica.is_some();
         let contents = if is_in_replica {
             catalog.read_replica(&backups).await?

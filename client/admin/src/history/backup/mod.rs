@@ -87,8 +87,8 @@ pub async fn list(
         }
     };
     let backups = Backups::open(&storage, volume, KeyRing::default())?;
-    if status.settings.is_some() {
-        backups.prepare().await?;
+    if let Some(settings) = &status.settings {
+        backups.prepare(settings).await?;
     }
     let survey = backups.survey().await?;
     let all = &survey.stored;
@@ -259,7 +259,7 @@ impl Job {
                 Err(doubt) if doubt == COPY_HAS_TAKEN => return Err(ClientError::Failed(doubt)),
                 Err(_) => {}
             }
-            backups.prepare().await
+            backups.prepare(&settings).await
         };
         prepared.await.or_else(unless_full)?;
         self.check_key(&settings, backups).await?;

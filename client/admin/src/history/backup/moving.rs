@@ -48,7 +48,7 @@ pub(crate) async fn bring_along(
     };
     let source = backups_of(&old)?;
     let target = backups_of(new)?;
-    target.prepare().await?;
+    target.prepare(new).await?;
     let there = target.stored().await?;
     let mut count = 0;
     for stored in survey.stored.iter().filter(|stored| stored.backup.uuid == hex::encode(&old.uuid)) {

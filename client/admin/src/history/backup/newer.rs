@@ -26,7 +26,7 @@ pub fn than<'a>(recovery: &pb::Recovery, all: &'a [Backup]) -> Option<&'a Backup
 pub async fn warn(status: &pb::VolumeStatusReply, operator: &dyn Operator) -> Result<(), ClientError> {
     let Some((recovery, settings)) = status.recovery.zip(status.settings.as_ref()) else { return Ok(()) };
     let backups = Backups::open(&settings.storage.clone().unwrap_or_default(), &settings.name, KeyRing::default())?;
-    backups.prepare().await?;
+    backups.prepare(settings).await?;
     warn_of(&recovery, settings, backups.list().await?, "", operator);
     warn_of_replicas(status, operator).await;
     Ok(())

@@ -271,7 +271,7 @@ async fn sessions_of_backups(volume: &Inspection<'_>) -> Result<u64, ClientError
     }
     let storage = status.settings.and_then(|settings| settings.storage).unwrap_or_default();
     let backups = Backups::open(&storage, name, KeyRing::default())?;
-    backups.prepare().await?;
+    backups.prepare(&volume.settings).await?;
     let contents = catalog_of(volume).read_primary(&backups).await?;
     let next_session = catalog_of(volume).fetch().await?.map_or(newest + 1, |known| known.next_session);
     // Versions before 0.6 record no history.

@@ -10,7 +10,7 @@ use crate::Operator;
 use crate::time::now;
 use crate::volume::objects::listing::bucket_of;
 use crate::volume::objects::marker::{self, Markers};
-use crate::volume::storage::prove;
+use crate::volume::storage::{Folder, prove};
 use bytes::Bytes;
 use holdfast_backups::store::Backups;
 use holdfast_blocks::keys::PREFIX;
@@ -57,7 +57,7 @@ impl Source<'_> {
         meta: &MetaClient,
         interruption: impl Future<Output = ClientError>,
     ) -> Result<(), ClientError> {
-        prove(&self.settings, self.operator).await?;
+        prove(&self.settings, Folder::New, self.operator).await?;
         if Markers::find(&self.settings).await?.keys.is_empty() {
             return self.take_over(meta, interruption).await;
         }
@@ -134,7 +134,7 @@ impl Source<'_> {
             created: Some(pb::TimeSpec { sec: now(), nsec: 0 }),
             ..self.settings.clone()
         };
-        prove(&new, self.operator).await?;
+        prove(&new, Folder::New, self.operator).await?;
         let copies = Copies::new(&self.settings, &new)?;
         let held = self.backups.hold(&self.choice.backup, now() + HOLD_S).await?;
         let filled = tokio::select! {

@@ -181,7 +181,7 @@ pub(super) async fn check_existing(
     // Without --bucket, the variables of the environment may be meant for something else.
     let names_bucket = Path::new(&init.volume.bucket.url) != layout.objects;
     if !(change.renews_credentials() || (has_others && names_bucket)) {
-        let Err(error) = storage::prove(volume, operator).await else {
+        let Err(error) = storage::prove(volume, storage::Folder::Existing, operator).await else {
             if has_others {
                 operator
                     .remark(&format!("note: volume {name} keeps its credentials; add --bucket to store the new ones"));

@@ -268,6 +268,7 @@ impl Copying<'_> {
     /// Fails if the volume's bucket takes nothing. A source that is away is left out, and the others go on.
     async fn check_stores(&self, source: u64) -> Result<(), ClientError> {
         let own = self.tree.volume.layers().stores.blocks.bucket.objects();
+        own.check_folder().await?;
         holdfast_blocks::object::prove(own, self.tree.settings.block_size).await?;
         let told = query(self.tree, pb::SourceQuery { source, ..Default::default() }).await?;
         let listed = async { Ok::<_, ClientError>(open_source(&told, Arc::default())?.list().page().await?) };

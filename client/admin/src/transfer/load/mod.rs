@@ -20,6 +20,7 @@ use crate::volume::objects::marker::end_replica;
 use crate::volume::objects::search::Search;
 use crate::volume::objects::sharing;
 use crate::volume::refusals::refuse_existing;
+use crate::volume::storage::Folder;
 use crate::volume::storage::earlier::{self, Earlier};
 use crate::volume::storage::{place, prove};
 use crate::volume::{owner, waiting};
@@ -103,7 +104,7 @@ pub async fn load(
     options.keys.add_to(settings.storage.get_or_insert_default())?;
     settings.derived_key = options.keys.for_backups(settings.storage.get_or_insert_default())?;
     place::locate(&mut settings, typed, operator).await?;
-    prove(&settings, operator).await?;
+    prove(&settings, Folder::New, operator).await?;
     sharing::refuse(&meta, &settings, OTHER_VOLUME).await?;
     if !options.is_confirmed && !operator.confirm("is the dumped volume out of use, on all machines?")? {
         return Err(ClientError::Failed("nothing was changed".to_owned()));

@@ -132,9 +132,11 @@ fn areas(settings: &pb::VolumeSettings, role: KeyRole) -> [Area; 3] {
 /// # Errors
 /// The store does not answer, or refuses the full keys.
 pub async fn run(settings: &pb::VolumeSettings, role: KeyRole, limited: &pb::Storage) -> Result<Rights, ClientError> {
+    let storage = settings.storage.clone().unwrap_or_default();
+    object::open(&storage, &volume_prefix(settings), Arc::default())?.check_folder().await?;
     let mut rights = Rights::default();
     for area in areas(settings, role) {
-        let full = area.open(&settings.storage.clone().unwrap_or_default())?;
+        let full = area.open(&storage)?;
         let plant = async {
             full.prepare().await?;
             full.put(&area.existing_key(), TEXT).await

@@ -56,22 +56,33 @@ impl HarmfulRules {
     }
 }
 
+/// Whether a test of a store may create the volume's folder in a directory or on a WebDAV server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Folder {
+    New,
+    /// If it is missing, its disk is not mounted. What mounts wrote into a new one would be hidden later.
+    Existing,
+}
+
 /// Puts, reads, lists and deletes an object where the volume's objects are. Warns of a store that keeps what is
 /// deleted, or deletes what is needed.
 ///
 /// # Errors
 /// The store fails at one of these steps.
-pub async fn prove(settings: &pb::VolumeSettings, operator: &dyn Operator) -> Result<(), ClientError> {
-    HarmfulRules::Warn.judge(&try_store(settings).await?, operator)
+pub async fn prove(settings: &pb::VolumeSettings, folder: Folder, operator: &dyn Operator) -> Result<(), ClientError> {
+    HarmfulRules::Warn.judge(&try_store(settings, folder).await?, operator)
 }
 
 /// The same, but returns the warnings.
-pub(crate) async fn try_store(settings: &pb::VolumeSettings) -> Result<Vec<String>, ClientError> {
+pub(crate) async fn try_store(settings: &pb::VolumeSettings, folder: Folder) -> Result<Vec<String>, ClientError> {
     let mut storage = settings.storage.clone().unwrap_or_default();
     // A person waits for this test. The stored settings keep the usual deadline.
     storage.options.entry("retry_deadline_ms".to_owned()).or_insert_with(|| PROOF_DEADLINE_MS.to_string());
     let prefix = holdfast_blocks::keys::volume_prefix(settings);
     let store = object::open(&storage, &prefix, Arc::default())?;
+    if folder == Folder::Existing {
+        store.check_folder().await?;
+    }
     object::prove(&store, settings.block_size).await?;
     read_rules(&store, &settings.name).await;
     Ok(store.warnings())

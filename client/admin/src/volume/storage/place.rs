@@ -22,6 +22,11 @@ pub(crate) async fn choose_folder(
 ) -> Result<(), ClientError> {
     let prefix = volume_prefix(settings);
     let Some(storage) = &mut settings.storage else { return Ok(()) };
+    if storage.kind != "file" && holdfast_blocks::object::spelling::unsigned(&storage.url).contains(['#', '?', '\\']) {
+        return Err(ClientError::Usage(
+            "the bucket URL has a #, ? or \\, which is no part of a folder's name: write %23, %3F or %5C".to_owned(),
+        ));
+    }
     let mut hasty = storage.clone();
     hasty.options.entry("retry_deadline_ms".to_owned()).or_insert_with(|| PROOF_DEADLINE_MS.to_string());
     let Some(folders) = Folders::of(&hasty) else { return Ok(()) };

@@ -39,7 +39,7 @@ impl Opened {
     pub fn into_backend(mut self, settings: &Settings<'_>, prefix: &str) -> Arc<dyn Backend> {
         let prefix = spelling::key_prefix(&settings.storage.url, &self.path, prefix);
         let blocks = prefix.clone().join(BLOCKS_FOLDER);
-        settings.connector.habits.expect_blocks(&blocks);
+        settings.connector.habits.expect_volume(&prefix, &blocks);
         if let Some(reader) = self.rules.take() {
             let top = spelling::key_prefix(&settings.storage.url, &self.path, "");
             settings.connector.habits.read_settings_with(reader, RuleFolders { top, blocks });

@@ -6,7 +6,8 @@ use super::{Backend, NotDeleted, Object, Page, PageToken, Put, PutMode};
 use crate::buffer::AlignedBuf;
 use crate::object::http::batch::{Item, Undeleted};
 use crate::object::http::cleaner::Cleaner;
-use crate::object::http::listing;
+use crate::object::http::habits::Habits;
+use crate::object::http::{listing, witness};
 use crate::object::policy::attempt::Attempt;
 use crate::object::settings::Settings;
 use crate::object::{BLOCKS_FOLDER, Body, Cause, ObjectError, sizes, spelling};
@@ -18,6 +19,7 @@ use object_store::path::Path;
 use object_store::{Attribute, Attributes, GetOptions, GetRange, GetResult, ObjectStoreExt, PutOptions, PutPayload};
 use std::fmt;
 use std::ops::Range;
+use std::sync::Arc;
 
 /// Classes that bill each object for a month or more, and most of them for at least `BILLED_BYTES_MIN`.
 const COLD_CLASSES: [&str; 7] = ["STANDARD_IA", "ONEZONE_IA", "GLACIER_IR", "NEARLINE", "COLDLINE", "Cool", "Cold"];
@@ -27,6 +29,7 @@ pub struct RemoteStore {
     opened: Opened,
     prefix: Path,
     storage_class: Option<String>,
+    habits: Arc<Habits>,
     cleaner: Cleaner,
 }
 
@@ -39,7 +42,8 @@ impl fmt::Debug for RemoteStore {
 impl RemoteStore {
     pub fn new(opened: Opened, prefix: Path, settings: &Settings<'_>) -> Self {
         let storage_class = settings.get("storage_class").map(str::to_owned);
-        RemoteStore { opened, prefix, storage_class, cleaner: settings.cleaner() }
+        let habits = settings.connector.habits.clone();
+        RemoteStore { opened, prefix, storage_class, habits, cleaner: settings.cleaner() }
     }
 
     /// Markers and the small parts of backups are short-lived, so a cold class would make them dearer.
@@ -144,7 +148,7 @@ impl Backend for RemoteStore {
         let is_whole = range.is_none();
         let options = GetOptions { range: range.map(GetRange::Bounded), ..Default::default() };
         let got = self.opened.bucket.get_opts(&self.path(key), options).await;
-        let got = got.map_err(|error| self.error(key, &error))?;
+        let got = self.confirm(got.map_err(|error| self.error(key, &error))).await?;
         let size = got.meta.size;
         if is_whole && size > sizes::bytes_max(key) {
             return Err(ObjectError::refused(format!(
@@ -155,7 +159,7 @@ impl Backend for RemoteStore {
     }
 
     async fn head(&self, key: &str) -> Result<u64, ObjectError> {
-        self.size_at(&self.path(key), key).await
+        self.confirm(self.size_at(&self.path(key), key).await).await
     }
 
     async fn list_page(&self, folder: &str, token: Option<&PageToken>) -> Result<Page, ObjectError> {
@@ -188,12 +192,33 @@ impl Backend for RemoteStore {
         copied.map_err(|error| self.error(from, &error))
     }
 
+    /// On WebDAV, the next put creates the folder.
     async fn prepare(&self) -> Result<(), ObjectError> {
+        self.habits.set_folder_required(false);
         Ok(())
     }
 }
 
 impl RemoteStore {
+    /// A WebDAV server whose disk is away lacks all objects, and their folder too.
+    async fn check_folder(&self) -> Result<(), ObjectError> {
+        let is_required = self.opened.listed_below.is_some() && self.habits.is_folder_required();
+        if is_required && self.opened.endpoint.list_collection(&self.prefix).await?.is_none() {
+            return Err(witness::no_folder(self.prefix.as_ref()));
+        }
+        Ok(())
+    }
+
+    /// An object shows that its folder exists. A missing one counts only if the folder is still there.
+    async fn confirm<T>(&self, answer: Result<T, ObjectError>) -> Result<T, ObjectError> {
+        match &answer {
+            Ok(_) => self.habits.set_folder_required(true),
+            Err(failure) if failure.is(Cause::Missing) => self.check_folder().await?,
+            Err(_) => {}
+        }
+        answer
+    }
+
     async fn size_at(&self, path: &Path, key: &str) -> Result<u64, ObjectError> {
         let meta = self.opened.bucket.head(path).await.map_err(|error| self.error(key, &error))?;
         Ok(meta.size)
@@ -220,7 +245,9 @@ impl RemoteStore {
     /// begin with `below`.
     async fn page_of_collection(&self, collection: &Path, below: &str) -> Result<Page, ObjectError> {
         let mut page = Page::default();
-        let Some(listed) = self.opened.endpoint.list_collection(collection).await? else { return Ok(page) };
+        let Some(listed) = self.opened.endpoint.list_collection(collection).await? else {
+            return self.check_folder().await.map(|()| page);
+        };
         let depth = collection.parts().count() + 1;
         // A directory also lists itself, and a server may list more than one level.
         let is_child = |path: &Path| path.prefix_matches(collection) && path.parts().count() == depth;

@@ -94,6 +94,14 @@ pub fn of_s3(body: &str) -> Option<Undeleted> {
     }))
 }
 
+/// Whether S3's reply answers for so many objects. A quiet one names only the failures.
+pub(crate) fn is_whole_of_s3(body: &str, count: usize) -> bool {
+    xml::parse(body).top.children("DeleteResult").all(|result| {
+        let deleted_count = result.children("Deleted").count();
+        deleted_count == 0 || deleted_count + result.children("Error").count() >= count
+    })
+}
+
 /// How many objects Azure's reply answers for.
 pub(crate) fn count_of_azure(body: &str) -> usize {
     body.split("\r\n--").filter_map(azure_part).count()

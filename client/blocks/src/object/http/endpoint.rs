@@ -20,6 +20,7 @@ use md5::{Digest, Md5};
 use object_store::client::{HttpClient, HttpConnector, HttpRequest};
 use object_store::path::Path;
 use object_store::{ClientOptions, HeaderValue, ObjectStoreExt};
+use percent_encoding::percent_decode_str;
 use reqwest::Method;
 use std::sync::Arc;
 use url::Url;
@@ -98,10 +99,33 @@ impl Endpoint {
 
     /// The same for what a collection of WebDAV has, and the collection itself. None: it does not exist.
     pub async fn list_collection(&self, collection: &Path) -> Result<Option<Page>, ObjectError> {
+        let page = self.propfind(collection).await?;
+        if page.is_none() && self.is_listed_above(collection).await? {
+            return Err(ObjectError::unavailable(format!(
+                "the server has a folder {collection}, but does not list it"
+            )));
+        }
+        Ok(page)
+    }
+
+    async fn propfind(&self, collection: &Path) -> Result<Option<Page>, ObjectError> {
         let method = Method::from_bytes(b"PROPFIND").unwrap_or_default();
         let mut find = request(method, &self.url_of(collection), OwnRequest::Listing, String::new())?;
         set(&mut find, "depth", "1")?;
         self.list(find).await
+    }
+
+    /// Whether the parent of a collection names it. Then its 404 is that of a proxy.
+    async fn is_listed_above(&self, collection: &Path) -> Result<bool, ObjectError> {
+        let Some(parent) = collection.parent() else { return Ok(false) };
+        let siblings = match self.propfind(&parent).await {
+            Ok(page) => page.unwrap_or_default().entries,
+            // The keys may be limited to the collection.
+            Err(error) if !error.is_outage() => return Ok(false),
+            Err(error) => return Err(error),
+        };
+        let path: Vec<u8> = percent_decode_str(self.url_of(collection).path()).chain([b'/']).collect();
+        Ok(siblings.iter().any(|entry| entry.key == path))
     }
 
     async fn list(&self, request: HttpRequest) -> Result<Option<Page>, ObjectError> {
@@ -135,12 +159,16 @@ impl Endpoint {
         let reply = self.send(request).await?.unwrap_or_default();
         self.habits.notice_batch(&reply);
         let reply = String::from_utf8_lossy(&reply);
-        match if is_azure { batch::of_azure(&reply) } else { batch::of_s3(&reply) } {
-            Some(Undeleted { items, error }) => Err(Undeleted { items, error: self.clean(error) }),
-            None if is_azure && batch::count_of_azure(&reply) < paths.len() => {
-                Err(ObjectError::unavailable("the reply to a batch does not answer for all of its objects").into())
-            }
-            None => Ok(()),
+        let (undeleted, is_whole) = if is_azure {
+            (batch::of_azure(&reply), batch::count_of_azure(&reply) >= paths.len())
+        } else {
+            (batch::of_s3(&reply), batch::is_whole_of_s3(&reply, paths.len()))
+        };
+        match undeleted {
+            Some(Undeleted { items, error }) if is_whole => Err(Undeleted { items, error: self.clean(error) }),
+            Some(undeleted) => Err(self.clean(undeleted.error).into()),
+            None if is_whole => Ok(()),
+            None => Err(ObjectError::unavailable("the reply to a batch does not answer for all of its objects").into()),
         }
     }
 

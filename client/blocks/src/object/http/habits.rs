@@ -44,6 +44,10 @@ pub struct Habits {
     harms_backups: AtomicBool,
     /// The path of the volume's blocks in the bucket, between slashes. Unset for an import or an export.
     blocks: OnceLock<String>,
+    /// The path of the volume's folder in the bucket, after a slash. Unset for an import or an export.
+    folder: OnceLock<String>,
+    /// That folder is known to exist. If WebDAV lacks it, the server's disk is away.
+    is_folder_required: AtomicBool,
     has_warned: AtomicBool,
     ignores_ranges: AtomicBool,
     /// The region of the bucket, if requests are signed for another one.
@@ -62,8 +66,24 @@ fn expires(headers: &HeaderMap) -> bool {
 }
 
 impl Habits {
-    pub fn expect_blocks(&self, folder: &Path) {
-        self.blocks.get_or_init(|| format!("/{folder}/"));
+    pub fn expect_volume(&self, folder: &Path, blocks: &Path) {
+        self.folder.get_or_init(|| format!("/{folder}"));
+        self.blocks.get_or_init(|| format!("/{blocks}/"));
+    }
+
+    pub fn set_folder_required(&self, is_required: bool) {
+        self.is_folder_required.store(is_required, Relaxed);
+    }
+
+    pub fn is_folder_required(&self) -> bool {
+        self.is_folder_required.load(Relaxed)
+    }
+
+    /// Whether the path of a request is that of the volume's folder, which no request may create any more.
+    pub fn is_required_folder(&self, path: &str) -> bool {
+        let path = percent_decode_str(path).decode_utf8_lossy();
+        self.is_folder_required()
+            && self.folder.get().is_some_and(|folder| path.trim_end_matches('/').ends_with(folder))
     }
 
     pub fn has_blocks(&self) -> bool {

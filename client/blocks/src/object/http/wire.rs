@@ -105,6 +105,8 @@ impl HttpService for Wire {
             self.own.policy.retry(None, "put", request.uri().path(), len, || self.once(&request)).await
         } else if uploads::is_completion(&request) {
             uploads::complete(&self.own.policy, &request, || self.once(&request)).await
+        } else if request.method() == "MKCOL" && self.own.habits.is_required_folder(request.uri().path()) {
+            self.find_folder(&request).await
         } else {
             self.once(&request).await
         };
@@ -131,6 +133,16 @@ impl Wire {
         *head.method_mut() = Method::HEAD;
         *head.uri_mut() = request.uri().clone();
         self.once(&head).await.is_ok_and(|response| response.status() == StatusCode::NOT_FOUND)
+    }
+
+    /// Takes the place of a request that would create the volume's folder. In an empty mount point, new objects would
+    /// be hidden when the disk is back.
+    async fn find_folder(&self, request: &HttpRequest) -> Result<HttpResponse, ObjectError> {
+        let mut find = request.clone();
+        *find.method_mut() = Method::from_bytes(b"PROPFIND").unwrap_or_default();
+        find.headers_mut().insert("depth", HeaderValue::from_static("0"));
+        let reply = self.once(&find).await?;
+        if reply.status().is_success() { Ok(reply) } else { Err(witness::no_folder(request.uri().path())) }
     }
 
     /// None: the request goes to a service for credentials, or to a cloud, which marks each reply.

@@ -6,7 +6,7 @@
 
 use super::classify;
 use super::reply::Reply;
-use crate::object::ObjectError;
+use crate::object::{Cause, ObjectError};
 use holdfast_common::error::with_causes;
 use object_store::client::{HttpClient, HttpError, HttpRequest, HttpRequestBody, HttpResponse};
 use object_store::{HeaderMap, HeaderValue};
@@ -91,6 +91,11 @@ impl Witness {
         *request.uri_mut() = url.as_str().parse().map_err(|_| ObjectError::unavailable(STORE_IS_AWAY))?;
         client.execute(request).await.map_err(broken)
     }
+}
+
+/// The error if a WebDAV server lacks the folder of a volume or of its backups.
+pub fn no_folder(path: &str) -> ObjectError {
+    ObjectError::new(Cause::NoDirectory, format!("the server has no folder {path}: is its disk mounted?"))
 }
 
 fn broken(error: HttpError) -> ObjectError {

@@ -33,6 +33,8 @@ pub struct Policy {
     pub verifies_puts: bool,
     /// A put that is cut off leaves the object as it was, so two puts of a block may run at the same time.
     pub has_atomic_puts: bool,
+    /// The objects are files below a real directory, which is missing while its disk is not mounted.
+    pub has_folder: bool,
 }
 
 impl Default for Policy {
@@ -44,6 +46,7 @@ impl Default for Policy {
             batch_max: 1,
             verifies_puts: false,
             has_atomic_puts: false,
+            has_folder: false,
         }
     }
 }

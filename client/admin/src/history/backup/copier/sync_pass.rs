@@ -257,7 +257,7 @@ impl<'a> SyncPass<'a> {
     pub async fn make(&self, follow: bool) -> Result<SyncedBackup, ClientError> {
         let SyncPass { job, backups, settings, transfer, .. } = self;
         let check_replica = self.heartbeats.passes().len() > 1;
-        backups.prepare().await?;
+        backups.prepare(settings).await?;
         job.update_custody(pb::NoteCustodyOp::default()).await?;
         job.check_key(settings, backups).await?;
         let like = Backup::of(settings, job.now());

@@ -223,7 +223,8 @@ impl Trial {
 
     async fn clean_up(&self) -> Result<(), ObjectError> {
         self.remove_written().await?;
-        if self.storage.kind != "file" {
+        // A real directory is gone with all that was in it, and `remove_written` has confirmed that.
+        if self.source.is_bucket() {
             // A store may report a bulk delete that it has not done.
             let left = self.store.list("").await?;
             let deletions = stream::iter(&left).map(Ok);
