@@ -2,8 +2,8 @@
 //! A `Backend` has seven requests, and makes one attempt for each call. A `Store` adds the one policy, and `open` makes
 //! both from the settings of a volume.
 //!
-//! The folders build on each other in this order: `policy`, `http`, `credentials`, `backend`, and then `source`,
-//! `export` and `checks`. `http/classify.rs` says what each answer of a store means.
+//! The folders build on each other in this order: `policy`, `http`, `credentials`, `backend`, `store`, and then
+//! `source`, `export` and `checks`. `http/classify.rs` says what each answer of a store means.
 
 use bytes::Bytes;
 use holdfast_daemon::task;
@@ -15,9 +15,9 @@ mod credentials;
 pub mod export;
 pub mod folders;
 mod http;
+mod interface;
 mod open;
 pub mod options;
-mod pages;
 pub mod permissions;
 pub mod place;
 mod policy;
@@ -31,8 +31,6 @@ mod store;
 
 pub use crate::body::Body;
 pub use backend::local::LocalStore;
-pub use backend::refusing::refusing;
-pub use backend::{Backend, NotDeleted, Object, Page, PageToken, Put, PutMode};
 #[cfg(any(test, feature = "testing"))]
 pub use backend::{fault, memory::MemoryStore};
 pub use checks::prove::prove;
@@ -41,9 +39,9 @@ pub use credentials::machine::{ENDPOINT, record_endpoint};
 pub use holdfast_common::object_error::{Cause, ObjectError, Outcome};
 pub use http::batch;
 pub use http::habits::{DELETES_BY_AGE, HARMFUL_RULES, KEEPS_VERSIONS};
+pub use interface::{Backend, NotDeleted, Object, Page, PageToken, Put, PutMode};
 pub use open::open_rotating;
 pub use open::{open, with_bucket_in_host};
-pub use pages::Pages;
 pub use policy::Policy;
 pub use policy::attempt::Attempt;
 pub use policy::backoff::RetryPolicy;
@@ -51,7 +49,7 @@ pub use policy::progress::{moves, pieces};
 pub use policy::rates;
 pub use policy::scheduler::Priority;
 pub use settings::MACHINE;
-pub use store::{Answer, Guard, Store};
+pub use store::{Answer, Guard, Pages, Store, refusing};
 
 /// The folder of a volume that has its blocks.
 const BLOCKS_FOLDER: &str = "chunks";

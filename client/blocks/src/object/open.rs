@@ -23,6 +23,7 @@
 //! nothing is encrypted on its way. A new option gets a row in options.rs, or users are told that it has no effect.
 
 use super::backend::kinds;
+use super::backend::remote::RemoteStore;
 use super::http::habits::Habits;
 use super::http::wire::Connector;
 use super::policy::rates::Rates;
@@ -88,7 +89,7 @@ pub(super) fn open_watched(
     // Some WebDAV servers write into the file itself. There the slower of two puts would cut a stored object short.
     let has_atomic_puts = !is_webdav || settings.flag(ATOMIC_PUTS)?;
     let policy = Policy { batch_max: opened.batch_max(), has_atomic_puts, ..policy };
-    let backend = opened.into_backend(&settings, prefix);
+    let backend = RemoteStore::open(opened, &settings, prefix);
     if let Some(rotation) = rotation {
         rotation.attach(backend.clone(), &settings, prefix);
     }

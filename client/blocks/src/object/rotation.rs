@@ -2,6 +2,7 @@
 //! refused. Invariant: it never moves to another bucket.
 
 use super::backend::kinds;
+use super::backend::remote::RemoteStore;
 use super::credentials::machine;
 use super::http::wire::Connector;
 use super::settings::Settings;
@@ -87,7 +88,7 @@ impl Rotation {
         match kinds::open(&settings) {
             Ok(opened) => {
                 let mut current = current.write();
-                current.backend = opened.into_backend(&settings, &current.prefix);
+                current.backend = RemoteStore::open(opened, &settings, &current.prefix);
                 current.storage = new.clone();
                 current.key_file = key_file;
                 tracing::info!("using the new credentials of the store");

@@ -1,8 +1,8 @@
 //! FaultStore, for tests: a store that fails on demand, and counts the requests that it gets. It can inject errors,
 //! delays, wrong bytes, short bodies and missing objects.
 
-use super::{Backend, NotDeleted, Page, PageToken, Put, PutMode};
-use crate::object::{Body, ObjectError, Store};
+use crate::object::interface::{Backend, NotDeleted, Page, PageToken, Put, PutMode};
+use crate::object::{Body, ObjectError};
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -70,11 +70,6 @@ impl FaultStore {
             put_bytes: AtomicU64::new(0),
             random: AtomicU64::new(0x9e37_79b9_7f4a_7c15),
         }
-    }
-
-    /// Its objects. Each call is one attempt.
-    pub fn store(self: &Arc<Self>) -> Store {
-        Store::without_retries(self.clone())
     }
 
     /// Changes the faults.

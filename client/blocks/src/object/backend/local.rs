@@ -9,8 +9,8 @@
 //! filesystem can do that: on two cores, the copy costs more than the disk. A crash may leave torn or uncommitted
 //! objects, which no file shows.
 
-use super::{Backend, NotDeleted, Object, Page, PageToken, Put, PutMode};
 use crate::buffer::{ALIGN, AlignedBuf, is_aligned};
+use crate::object::interface::{Backend, NotDeleted, Object, Page, PageToken, Put, PutMode};
 use crate::object::privacy::{self, MARKER};
 use crate::object::{Body, Cause, ObjectError, sizes};
 use async_trait::async_trait;

@@ -1,6 +1,6 @@
 //! MemoryStore, for tests: objects in memory, with all requests of a bucket.
 
-use super::{Backend, NotDeleted, Object, Page, PageToken, Put, PutMode};
+use crate::object::interface::{Backend, NotDeleted, Object, Page, PageToken, Put, PutMode};
 use crate::object::{Body, ObjectError, cut};
 use async_trait::async_trait;
 use bytes::Bytes;

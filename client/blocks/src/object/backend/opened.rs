@@ -1,11 +1,7 @@
 //! Opened: the clients of one bucket on a server, from which a volume's store, a source or a target is made.
 
-use super::remote::RemoteStore;
 use crate::object::http::endpoint::Endpoint;
-use crate::object::http::habits::RuleFolders;
 use crate::object::http::rules::RulesReader;
-use crate::object::settings::Settings;
-use crate::object::{BLOCKS_FOLDER, Backend, spelling};
 use std::sync::Arc;
 
 /// A bucket, before a volume's prefix.
@@ -33,17 +29,5 @@ impl Opened {
     /// Objects that one request deletes.
     pub fn batch_max(&self) -> usize {
         if self.deletes_in_batches { self.endpoint.batch_max() } else { 1 }
-    }
-
-    /// The objects below `prefix`.
-    pub fn into_backend(mut self, settings: &Settings<'_>, prefix: &str) -> Arc<dyn Backend> {
-        let prefix = spelling::key_prefix(&settings.storage.url, &self.path, prefix);
-        let blocks = prefix.clone().join(BLOCKS_FOLDER);
-        settings.connector.habits.expect_volume(&prefix, &blocks);
-        if let Some(reader) = self.rules.take() {
-            let top = spelling::key_prefix(&settings.storage.url, &self.path, "");
-            settings.connector.habits.read_settings_with(reader, RuleFolders { top, blocks });
-        }
-        Arc::new(RemoteStore::new(self, prefix, settings))
     }
 }

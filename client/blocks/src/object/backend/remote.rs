@@ -2,12 +2,12 @@
 //! no message of this file contains a credential.
 
 use super::opened::Opened;
-use super::{Backend, NotDeleted, Object, Page, PageToken, Put, PutMode};
 use crate::buffer::AlignedBuf;
 use crate::object::http::batch::{Item, Undeleted};
 use crate::object::http::cleaner::Cleaner;
-use crate::object::http::habits::Habits;
+use crate::object::http::habits::{Habits, RuleFolders};
 use crate::object::http::{listing, witness};
+use crate::object::interface::{Backend, NotDeleted, Object, Page, PageToken, Put, PutMode};
 use crate::object::policy::attempt::Attempt;
 use crate::object::settings::Settings;
 use crate::object::{BLOCKS_FOLDER, Body, Cause, ObjectError, sizes, spelling};
@@ -40,10 +40,18 @@ impl fmt::Debug for RemoteStore {
 }
 
 impl RemoteStore {
-    pub fn new(opened: Opened, prefix: Path, settings: &Settings<'_>) -> Self {
-        let storage_class = settings.get("storage_class").map(str::to_owned);
+    /// The objects below `prefix`.
+    pub fn open(mut opened: Opened, settings: &Settings<'_>, prefix: &str) -> Arc<dyn Backend> {
         let habits = settings.connector.habits.clone();
-        RemoteStore { opened, prefix, storage_class, habits, cleaner: settings.cleaner() }
+        let prefix = spelling::key_prefix(&settings.storage.url, &opened.path, prefix);
+        let blocks = prefix.clone().join(BLOCKS_FOLDER);
+        habits.expect_volume(&prefix, &blocks);
+        if let Some(reader) = opened.rules.take() {
+            let top = spelling::key_prefix(&settings.storage.url, &opened.path, "");
+            habits.read_settings_with(reader, RuleFolders { top, blocks });
+        }
+        let storage_class = settings.get("storage_class").map(str::to_owned);
+        Arc::new(RemoteStore { opened, prefix, storage_class, habits, cleaner: settings.cleaner() })
     }
 
     /// Markers and the small parts of backups are short-lived, so a cold class would make them dearer.

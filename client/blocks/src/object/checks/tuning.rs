@@ -6,6 +6,7 @@
 //!   buffers bodies hides a server that writes in place. So only Apache's mod_dav_fs is recognised.
 
 use crate::object::backend::kinds;
+use crate::object::backend::remote::RemoteStore;
 use crate::object::open::{open, settings_of};
 use crate::object::settings::{ATOMIC_PUTS, Settings};
 use crate::object::{Cause, ObjectError, Store, http};
@@ -91,8 +92,8 @@ impl Probe<'_> {
     async fn put(&self, storage: &pb::Storage, transit: Transit) -> Result<(), ObjectError> {
         let (mut settings, _) = settings_of(storage).map_err(ObjectError::refused)?;
         settings.connector.damages_puts = transit == Transit::Damaged;
-        let backend = kinds::open(&settings).map_err(ObjectError::refused)?.into_backend(&settings, self.prefix);
-        let store = Store::without_retries(backend);
+        let opened = kinds::open(&settings).map_err(ObjectError::refused)?;
+        let store = Store::without_retries(RemoteStore::open(opened, &settings, self.prefix));
         let answer = tokio::time::timeout(REQUEST_MAX, store.put(&self.key, Bytes::from_static(BODY))).await;
         answer.map_err(|_| ObjectError::unavailable("no answer in time"))?
     }

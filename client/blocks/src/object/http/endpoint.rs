@@ -124,7 +124,7 @@ impl Endpoint {
             Err(error) if !error.is_outage() => return Ok(false),
             Err(error) => return Err(error),
         };
-        let path: Vec<u8> = percent_decode_str(self.url_of(collection).path()).chain([b'/']).collect();
+        let path: Vec<u8> = percent_decode_str(self.url_of(collection).path()).chain(*b"/").collect();
         Ok(siblings.iter().any(|entry| entry.key == path))
     }
 

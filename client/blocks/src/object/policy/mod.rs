@@ -1,10 +1,8 @@
 //! When a request is sent, repeated, hedged or given up. Nothing here knows a protocol.
 
-pub mod access;
 pub mod addresses;
 pub mod attempt;
 pub mod backoff;
-pub mod conditions;
 pub mod deletions;
 pub mod pace;
 pub mod progress;

@@ -1,6 +1,6 @@
 //! What stands in for a store that could not be opened, in a client that may never need it.
 
-use super::{Backend, NotDeleted, Page, PageToken, Put, PutMode};
+use crate::object::interface::{Backend, NotDeleted, Page, PageToken, Put, PutMode};
 use crate::object::{Body, ObjectError, Store};
 use async_trait::async_trait;
 use bytes::Bytes;

@@ -1,6 +1,7 @@
 //! Pages: a listing of a `Store` that is under way. Its memory does not grow with the objects that it has given.
 
-use super::{Object, ObjectError, PageToken, Store};
+use super::Store;
+use crate::object::{Object, ObjectError, PageToken};
 use futures::future::{BoxFuture, try_join_all};
 
 /// Parallel requests of one listing, if the store lists one directory at a time.

@@ -12,10 +12,15 @@
 //! | an object is larger than any block | returns EIO, without reading it into memory |
 //! | objects are listed late | is not affected. Only `format` depends on a listing, and waits five seconds for it. |
 
+mod access;
+mod conditions;
+mod pages;
+mod refusing;
+
+pub use pages::Pages;
+pub use refusing::refusing;
+
 use super::http::habits::Habits;
-use super::pages::Pages;
-use super::policy::access::Access;
-use super::policy::conditions::{Attempts, Conditions};
 use super::policy::deletions::{Deletions, Pending};
 use super::policy::pace::Direction;
 use super::policy::rates::Flow;
@@ -26,7 +31,9 @@ use super::policy::transfers::Transfers;
 use super::rotation::Rotation;
 use super::sizes::PAGE_BYTES;
 use super::{BLOCKS_FOLDER, Backend, Body, Extent, ObjectError, Page, PageToken, Policy, Put, PutMode};
+use access::Access;
 use bytes::Bytes;
+use conditions::{Attempts, Conditions};
 use futures::future::BoxFuture;
 use holdfast_common::metrics;
 use holdfast_common::wait::{Awaited, Wait};
@@ -290,7 +297,7 @@ impl Store {
     }
 
     /// The connection judges the refusal of a listing, as it does for a source.
-    pub(super) async fn list_page(&self, folder: &str, token: Option<&PageToken>) -> Result<Page, ObjectError> {
+    async fn list_page(&self, folder: &str, token: Option<&PageToken>) -> Result<Page, ObjectError> {
         let attempt_once = || self.shared.access.run(|backend| async move { backend.list_page(folder, token).await });
         self.shared.requests.run("list", folder, PAGE_BYTES, attempt_once).await
     }
@@ -367,6 +374,13 @@ impl Store {
     }
 }
 
+#[cfg(any(test, feature = "testing"))]
+impl super::fault::FaultStore {
+    /// Its objects. Each call is one attempt.
+    pub fn store(self: &Arc<Self>) -> Store {
+        Store::without_retries(self.clone())
+    }
+}
+
 #[cfg(test)]
-#[path = "store_test.rs"]
-mod tests;
+mod store_test;
