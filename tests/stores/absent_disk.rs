@@ -2,7 +2,7 @@
 //! would hide it when it is back.
 
 use holdfast_tests::scene::Scene;
-use holdfast_tests::stores::StoreServer;
+use holdfast_tests::stores::{StoreConfig, StoreServer};
 
 /// `away DIR` empties a directory, and `back DIR` fails unless it is still empty.
 const DISK: &str = r#"
@@ -14,10 +14,13 @@ head -c 300000 /dev/urandom >local
 /// The volume's objects are in the directory $TOP.
 fn no_command_writes_into_the_mount_point(scene: &Scene) {
     scene.sh(&format!(
-        "{DISK} holdfast backup; away $TOP
-        for command in 'config --option requests_max=32' 'backup --list' backup gc usage fsck; do
-            holdfast $command && exit 1
+        "{DISK} holdfast backup; holdfast dump $HOLDFAST_META dump; away $TOP
+        for command in 'config --option requests_max=32' 'backup --list' backup gc usage fsck 'owner --take'; do
+            fails 1 holdfast $command
         done
+        fails 1 holdfast load ${{HOLDFAST_META%/*}}/copy dump $FROM --yes; says 'is its disk mounted?'
+        fails 1 holdfast destroy --confirm ${{HOLDFAST_META##*/}}
+        fails 1 holdfast doctor; holdfast upkeep --once || true
         fails 1 holdfast backup --list; says 'is its disk mounted?'
         back $TOP; holdfast config --option requests_max=32; holdfast backup; holdfast fsck"
     ));
@@ -35,7 +38,9 @@ fn scene_on_webdav(server: &StoreServer) -> Scene {
 #[test]
 fn no_command_writes_into_the_mount_point_of_a_directory() {
     let mut scene = Scene::start("");
-    scene.variables.push(("TOP".to_owned(), scene.cluster.bucket("vol").display().to_string()));
+    let bucket = scene.cluster.bucket("vol");
+    scene.use_store(&StoreConfig::directory(&bucket));
+    scene.variables.push(("TOP".to_owned(), bucket.display().to_string()));
     no_command_writes_into_the_mount_point(&scene);
 }
 
@@ -63,8 +68,10 @@ fn mounts_wait_for_the_disk_of_webdav() {
 #[test]
 fn a_replica_is_not_added_again_in_its_mount_point() {
     Scene::start("").sh(&format!(
-        "{DISK} add() {{ holdfast replica add far --storage file --bucket far; }}
-        add; away far; fails 1 add; says 'is its disk mounted?'; back far; add"
+        "{DISK} add() {{ holdfast replica add $1 --storage file --bucket far; }}
+        add far; away far
+        for name in far other; do fails 1 add $name; says 'is its disk mounted?'; done
+        back far; add far"
     ));
 }
 

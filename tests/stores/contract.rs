@@ -2,6 +2,7 @@
 //! adds Google). Also: a file through the whole data path, and clear errors when settings are wrong.
 
 use bytes::Bytes;
+use futures::FutureExt;
 use futures::future::join_all;
 use holdfast_blocks::keys;
 use holdfast_blocks::object::{self, ObjectError, Store};
@@ -28,7 +29,11 @@ pub fn open_bare(config: &StoreConfig) -> Store {
 }
 
 pub fn open(storage: &pb::Storage) -> Store {
-    object::open(storage, PREFIX, std::sync::Arc::default()).expect("the settings are right")
+    let store = object::open(storage, PREFIX, std::sync::Arc::default()).expect("the settings are right");
+    if storage.kind == "webdav" {
+        store.prepare().now_or_never().expect("needs no request").expect("lets a put create the folder");
+    }
+    store
 }
 
 /// A store that hedges nothing, because a hedge needs a second request in flight. The slower copy of a hedged put may

@@ -202,13 +202,20 @@ impl Backups {
     /// # Errors
     /// The store refuses it, or its disk is not mounted.
     pub async fn prepare(&self, volume: &pb::VolumeSettings) -> Result<(), ClientError> {
+        if self.has_folder(volume).await? { Ok(()) } else { self.store.prepare().await.map_err(store_error) }
+    }
+
+    /// False: the folder of the backups is missing, and that of the volume is there.
+    ///
+    /// # Errors
+    /// The store does not answer, or its disk is not mounted.
+    pub async fn has_folder(&self, volume: &pb::VolumeSettings) -> Result<bool, ClientError> {
         match self.store.check_folder().await {
             Err(error) if error.is(Cause::NoDirectory) => {}
-            checked => return checked.map_err(store_error),
+            checked => return checked.map(|()| true).map_err(store_error),
         }
         let blocks = object::open(&self.storage, &volume_prefix(volume), Arc::default())?;
-        blocks.check_folder().await.map_err(store_error)?;
-        self.store.prepare().await.map_err(store_error)
+        blocks.check_folder().await.map(|()| false).map_err(store_error)
     }
 
     /// All complete backups, oldest first.

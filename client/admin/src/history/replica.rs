@@ -85,6 +85,7 @@ pub async fn add(
     }
     let (name, upload_limit) = (name.to_owned(), options.upload_limit.unwrap_or(old.upload_limit));
     let mut new = pb::Replica { volume: home.id, name, storage: Some(storage), upload_limit, ..old.clone() };
+    sharing::check_known_folder(&meta, &settings_in(&home, &new)).await?;
     let there = prove_place(&home, &old, &mut new, options.harmful_rules, operator).await?;
     if let Some(file) = &options.readers_file {
         new.readers = Some(readers(&there, file.clone(), operator).await?);

@@ -4,6 +4,7 @@
 use crate::Operator;
 use crate::volume::objects::listing::bucket_of;
 use crate::volume::objects::pages;
+use crate::volume::objects::sharing;
 use crate::volume::owner;
 use crate::volume::refusals::exists;
 pub(crate) use crate::volume::refusals::refuse_existing;
@@ -71,6 +72,7 @@ pub async fn create(
                    try again an hour after all nodes have version 0.9";
         return Err(ClientError::Failed(why.to_owned()));
     }
+    sharing::check_known_folder(&meta, &settings).await?;
     prove_new(&mut settings, options.harmful_rules, operator).await?;
     place::tune(&mut settings).await;
     prove_backups(&settings, operator).await?;
@@ -164,6 +166,7 @@ async fn prove_backups(settings: &pb::VolumeSettings, operator: &dyn Operator) -
              {error}"
         ));
     };
+    store.prepare().await?;
     if let Err(error) = store.put(&key, Bytes::from_static(b"a backup")).await {
         warn(error);
         return Ok(());

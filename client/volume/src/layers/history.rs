@@ -6,7 +6,7 @@ use super::setup::{PastSetup, Purpose, Setup};
 use crate::error::Error;
 use futures::future::BoxFuture;
 use holdfast_backups::past::Request;
-use holdfast_backups::store::{BACKUPS_PREFIX, Backup, Backups};
+use holdfast_backups::store::{Backup, Backups};
 use holdfast_backups::time;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
@@ -18,7 +18,6 @@ use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_notes::Notes;
 use holdfast_proto::{ROOT_INO, pb};
 use holdfast_vfs::moments::{History, PastState};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -51,15 +50,11 @@ impl VolumeHistory {
     /// The oldest one comes first.
     async fn backups(&self, settings: &pb::VolumeSettings) -> Result<Vec<Backup>, ClientError> {
         let storage = settings.storage.clone().unwrap_or_default();
-        // A local store gets this directory with its first backup.
-        let local = Path::new(storage.url.trim_start_matches("file://"));
-        if storage.kind == "file"
-            && local.is_dir()
-            && !local.join(format!("{BACKUPS_PREFIX}{}", self.setup.volume)).exists()
-        {
+        let backups = Backups::open(&storage, &self.setup.volume, KeyRing::default())?;
+        if !backups.has_folder(settings).await? {
             return Ok(Vec::new());
         }
-        let mut all = Backups::open(&storage, &self.setup.volume, KeyRing::default())?.list().await?;
+        let mut all = backups.list().await?;
         all.retain(|backup| backup.uuid == hex::encode(&settings.uuid));
         Ok(all)
     }

@@ -7,13 +7,14 @@ use crate::installation::setup::make_dir;
 use crate::installation::setup::nodes::is_loopback;
 use crate::lifecycle::{create, existing, reconfigure};
 use crate::operator::Unattended;
+use crate::volume::catalog::is_absent;
 use crate::volume::storage;
 use crate::volume::storage::HarmfulRules;
 use crate::volume::storage::credentials::gather;
 use crate::volume::storage::reach::{self, directory, hasty};
 use crate::{Operator, time};
 use holdfast_backups::derived;
-use holdfast_backups::store::{BACKUPS_PREFIX, Backup, Backups, locate};
+use holdfast_backups::store::{Backup, Backups, locate};
 use holdfast_blocks::codec::formats::DATA_KEY;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_blocks::keys::volume_prefix;
@@ -53,9 +54,10 @@ pub(super) async fn check_for(
     // A lost volume must come back, whatever its bucket will do later.
     prove(&mut settings, if init.restores { HarmfulRules::Warn } else { volume.harmful_rules }, operator).await?;
     let storage = locate(hasty(settings.storage.unwrap_or_default()), &volume.bucket.url, name, operator).await?;
-    let lacks_folder = directory(&storage).is_some_and(|dir| !dir.join(format!("{BACKUPS_PREFIX}{name}")).exists());
-    let backups =
-        if lacks_folder { Vec::new() } else { Backups::open(&storage, name, KeyRing::default())?.list().await? };
+    let backups = match Backups::open(&storage, name, KeyRing::default())?.list().await {
+        Err(error) if is_absent(&error) => Vec::new(),
+        listed => listed?,
+    };
     let url = &storage.url;
     match (!backups.is_empty(), init.restores) {
         (true, false) => refuse(format!(
@@ -206,7 +208,8 @@ pub(super) async fn lacks_encrypted_backup(volume: &pb::VolumeSettings) -> Resul
         return Ok(false);
     }
     let storage = hasty(volume.storage.clone().unwrap_or_default());
-    let all = Backups::open(&storage, &volume.name, KeyRing::default())?.list().await?;
+    let backups = Backups::open(&storage, &volume.name, KeyRing::default())?;
+    let all = if backups.has_folder(volume).await? { backups.list().await? } else { Vec::new() };
     Ok(all.iter().rfind(|backup| backup.uuid == hex::encode(&volume.uuid)).is_none_or(|newest| !newest.is_encrypted))
 }
 

@@ -104,6 +104,7 @@ pub async fn load(
     options.keys.add_to(settings.storage.get_or_insert_default())?;
     settings.derived_key = options.keys.for_backups(settings.storage.get_or_insert_default())?;
     place::locate(&mut settings, typed, operator).await?;
+    sharing::check_known_folder(&meta, &settings).await?;
     prove(&settings, Folder::New, operator).await?;
     sharing::refuse(&meta, &settings, OTHER_VOLUME).await?;
     if !options.is_confirmed && !operator.confirm("is the dumped volume out of use, on all machines?")? {

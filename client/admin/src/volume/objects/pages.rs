@@ -12,7 +12,6 @@ pub async fn each(
     below: &str,
     mut visit: impl AsyncFnMut(Vec<Object>) -> Result<(), ClientError>,
 ) -> Result<(), ClientError> {
-    store.check_folder().await?;
     let mut pages = store.pages(below);
     let mut next = pages.page().await?;
     while let Some(objects) = next {

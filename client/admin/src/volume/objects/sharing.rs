@@ -36,6 +36,26 @@ pub(crate) async fn sharer(meta: &MetaClient, settings: &pb::VolumeSettings) -> 
     Ok(None)
 }
 
+/// Call it before a new folder is made.
+///
+/// # Errors
+/// A volume or a replica of the cluster has this place, and its disk is not mounted. Or the cluster does not answer.
+pub(crate) async fn check_known_folder(meta: &MetaClient, settings: &pb::VolumeSettings) -> Result<(), ClientError> {
+    let prefix = volume_prefix(settings);
+    let ours = settings.storage.clone().unwrap_or_default();
+    let is_ours = |theirs: &pb::Storage| theirs.url.trim_end_matches('/') == ours.url.trim_end_matches('/');
+    let listed = meta.query_unbound(pb::ListVolumesQuery {}).await?.reply.volumes;
+    for other in listed.iter().filter(|other| volume_prefix(other) == prefix) {
+        let status = meta.volume(&other.name).await?;
+        let of_replicas = status.replicas.iter().filter_map(|replica| replica.storage.as_ref());
+        let own = status.settings.as_ref().and_then(|known| known.storage.as_ref());
+        if of_replicas.chain(own).any(is_ours) {
+            object::open(&ours, &prefix, Arc::default())?.check_folder().await?;
+        }
+    }
+    Ok(())
+}
+
 /// A bucket has many URLs, so this looks in one for an object that is put into the other.
 pub(crate) async fn is_same_bucket(
     mut ours: pb::Storage,

@@ -202,7 +202,7 @@ impl Backend for RemoteStore {
 
     /// On WebDAV, the next put creates the folder.
     async fn prepare(&self) -> Result<(), ObjectError> {
-        self.habits.set_folder_required(false);
+        self.habits.set_folder_new(true);
         Ok(())
     }
 }
@@ -220,7 +220,7 @@ impl RemoteStore {
     /// An object shows that its folder exists. A missing one counts only if the folder is still there.
     async fn confirm<T>(&self, answer: Result<T, ObjectError>) -> Result<T, ObjectError> {
         match &answer {
-            Ok(_) => self.habits.set_folder_required(true),
+            Ok(_) => self.habits.set_folder_new(false),
             Err(failure) if failure.is(Cause::Missing) => self.check_folder().await?,
             Err(_) => {}
         }

@@ -89,6 +89,8 @@ impl Refusals {
         match (cause.outcome(), cause) {
             (Outcome::Done | Outcome::Full | Outcome::Damaged, _) => false,
             (Outcome::Repeat | Outcome::NewCredentials, _) => true,
+            // A mount waits for it, and a command must not wait for a folder that nobody has made yet.
+            (Outcome::Wait, Cause::NoDirectory) => false,
             (Outcome::Wait, _) => has_worked,
             (Outcome::Refused, Cause::TooLarge | Cause::OtherRegion | Cause::Archived) => false,
             // A store that starts may not have loaded its buckets and keys yet.

@@ -311,11 +311,10 @@ impl Store {
         })
     }
 
-    /// Fails with `Cause::NoDirectory` if that place is missing. Later requests do not create it.
+    /// Fails with `Cause::NoDirectory` if that place is missing, as any other request does until `prepare`.
     pub fn check_folder(&self) -> Answer<'_, ()> {
         Box::pin(async move {
             if self.shared.has_folder {
-                self.shared.habits.set_folder_required(true);
                 self.list_page("", None).await?;
             }
             Ok(())
@@ -367,10 +366,9 @@ impl Store {
     }
 
     /// Retries refusals from the first request on, as if the store had served one, and those of reads as those of puts.
-    /// A program on a mount fails if a request is given up. A missing folder is an outage, and is not created.
+    /// A program on a mount fails if a request is given up.
     pub fn trust_settings(&self) {
         self.shared.refusals.trust_settings();
-        self.shared.habits.set_folder_required(true);
     }
 }
 
