@@ -31,7 +31,8 @@ keeps_private() {
 
 # On the spare machine, each of these makes a volume `local` with private files, with the defaults of the manual.
 with_directory_bucket() {
-  at "$spare" 'holdfast init local --dir /srv/trial/home --bucket /srv/trial/objects >trial.log 2>&1 &
+  at "$spare" ': >trial.log
+    holdfast init local --dir /srv/trial/home --bucket /srv/trial/objects >trial.log 2>&1 &
     until grep -q HOLDFAST_ENV_FILE trial.log; do kill -0 $!; sleep 0.1; done' &&
     hide_files "$spare" /srv/trial/home/mnt/local &&
     at "$spare" 'HOLDFAST_ENV_FILE=/srv/trial/home/client.env holdfast backup local'
