@@ -9,6 +9,7 @@ mod copy;
 pub mod damaged;
 mod deletion;
 pub mod derived;
+mod folder;
 pub mod holds;
 mod keys;
 mod manifest;

@@ -30,8 +30,7 @@ use super::segments;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::codec::sums::crc32c;
-use holdfast_blocks::keys::volume_prefix;
-use holdfast_blocks::object::{self, Cause, ObjectError, Store};
+use holdfast_blocks::object::{self, ObjectError, Store};
 use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_proto::pb;
@@ -155,7 +154,7 @@ pub struct Sequence {
 pub struct Backups {
     pub store: Store,
     /// The bucket.
-    storage: Arc<pb::Storage>,
+    pub(crate) storage: Arc<pb::Storage>,
     /// The keys that encrypt backups. Empty: backups are not encrypted.
     keys: Arc<KeyRing>,
     /// The manifests of the last listing, by key and size. They never change, so each is read once.
@@ -194,28 +193,6 @@ impl Backups {
             manifests: Mutex::default(),
             damaged: self.damaged.clone(),
         }
-    }
-
-    /// Creates the place for backups, if it is missing and the volume's folder is there. In an empty mount point, new
-    /// backups would be hidden when the disk is back.
-    ///
-    /// # Errors
-    /// The store refuses it, or its disk is not mounted.
-    pub async fn prepare(&self, volume: &pb::VolumeSettings) -> Result<(), ClientError> {
-        if self.has_folder(volume).await? { Ok(()) } else { self.store.prepare().await.map_err(store_error) }
-    }
-
-    /// False: the folder of the backups is missing, and that of the volume is there.
-    ///
-    /// # Errors
-    /// The store does not answer, or its disk is not mounted.
-    pub async fn has_folder(&self, volume: &pb::VolumeSettings) -> Result<bool, ClientError> {
-        match self.store.check_folder().await {
-            Err(error) if error.is(Cause::NoDirectory) => {}
-            checked => return checked.map(|()| true).map_err(store_error),
-        }
-        let blocks = object::open(&self.storage, &volume_prefix(volume), Arc::default())?;
-        blocks.check_folder().await.map(|()| false).map_err(store_error)
     }
 
     /// All complete backups, oldest first.
