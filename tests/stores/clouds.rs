@@ -69,8 +69,10 @@ async fn only_failed_deletes_are_repeated() {
     let server = S3Server::start();
     let (proxy, mut storage) = through_proxy(&server);
     let open = |storage: &pb::Storage| object::open(storage, "v/", Arc::default()).expect("opens");
-    let partial = "<DeleteResult><Error><Key>v/7</Key><Code>InternalError</Code></Error></DeleteResult>";
-    proxy.inject("POST", "", Fault::Says(200, partial), 1);
+    let deleted = (0..40).filter(|key| *key != 7).map(|key| format!("<Deleted><Key>v/{key}</Key></Deleted>"));
+    let deleted = deleted.collect::<Vec<_>>().concat();
+    let failed = "<Error><Key>v/7</Key><Code>InternalError</Code></Error>";
+    proxy.inject("POST", "", Fault::Says(200, format!("<DeleteResult>{deleted}{failed}</DeleteResult>").leak()), 1);
     assert_eq!(open(&storage).delete_all(&keys(40)).await, Ok(()));
     assert!(proxy.seen()[1].target.ends_with("/v/7"));
     assert_eq!(take_methods(&proxy), ["POST", "DELETE"]);

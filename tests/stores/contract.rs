@@ -2,7 +2,6 @@
 //! adds Google). Also: a file through the whole data path, and clear errors when settings are wrong.
 
 use bytes::Bytes;
-use futures::FutureExt;
 use futures::future::join_all;
 use holdfast_blocks::keys;
 use holdfast_blocks::object::{self, ObjectError, Store};
@@ -28,12 +27,15 @@ pub fn open_bare(config: &StoreConfig) -> Store {
     object::open(&config.storage(), "", std::sync::Arc::default()).expect("the settings are right")
 }
 
+/// On WebDAV, the volume's folder exists afterwards, unless the settings are wrong.
 pub fn open(storage: &pb::Storage) -> Store {
-    let store = object::open(storage, PREFIX, std::sync::Arc::default()).expect("the settings are right");
+    let open = || object::open(storage, PREFIX, std::sync::Arc::default()).expect("the settings are right");
     if storage.kind == "webdav" {
-        store.prepare().now_or_never().expect("needs no request").expect("lets a put create the folder");
+        let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        let prepare = || drop(runtime().block_on(async { open().prepare().await }));
+        std::thread::scope(|scope| scope.spawn(prepare).join().expect("prepares"));
     }
-    store
+    open()
 }
 
 /// A store that hedges nothing, because a hedge needs a second request in flight. The slower copy of a hedged put may

@@ -89,10 +89,20 @@ fn webdav_passes() {
 }
 
 #[test]
+fn a_folder_that_webdav_only_claims_to_have_deleted_fails_the_clean_up() {
+    let server = StoreServer::webdav();
+    let proxy = FaultyHttp::start(server.port, false);
+    proxy.inject("DELETE", "", Fault::Status(204), u32::MAX);
+    let report = report(&server.config.through(proxy.port), "--skip-functional-tests", 1);
+    assert_eq!(with_result(&report, "failed"), ["clean-up"], "{report:#}");
+}
+
+#[test]
 fn each_check_fails_on_its_fault() {
     let (_server, proxy, config) = behind_a_proxy(Manner { body_max: Some(200_000), ..Manner::default() });
     proxy.inject("PUT", "/overwrite/", Fault::Slow(Duration::ZERO), 1);
-    proxy.inject("POST", "?delete", Fault::Says(200, "<DeleteResult></DeleteResult>"), 1);
+    let all_deleted = format!("<DeleteResult>{}</DeleteResult>", "<Deleted/>".repeat(1000));
+    proxy.inject("POST", "?delete", Fault::Says(200, all_deleted.leak()), 1);
     let faults = [
         ("get", "PUT", "/get/", Fault::Swallow),
         ("overwrite", "PUT", "/overwrite/", Fault::Swallow),

@@ -275,6 +275,29 @@ async fn a_folder_of_webdav_that_its_parent_names_is_not_empty_after_a_404() {
     assert!(keys.iter().any(|key| key.ends_with(KEY.as_bytes())), "{keys:?}");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_folder_of_webdav_is_not_empty_while_its_parent_cannot_be_listed() {
+    let server = StoreServer::webdav();
+    let (proxy, store) = behind_a_proxy(&server.config, server.port);
+    assert_eq!(store.put(KEY, BODY).await, Ok(()));
+    for of_parent in [Fault::Status(403), NO_ROUTE] {
+        proxy.inject("PROPFIND", "/chunks/0", NO_ROUTE, 4);
+        proxy.inject("PROPFIND", "/chunks", of_parent, 4);
+        assert_ne!(store.list("chunks/0").await, Ok(vec![]));
+        proxy.heal();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reply_to_a_batch_that_names_no_object_is_no_deletion() {
+    let server = S3Server::start();
+    let (proxy, store) = behind_a_proxy(&StoreConfig::s3(&server), server.port());
+    assert_eq!(store.put(KEY, BODY).await, Ok(()));
+    proxy.inject("POST", "", Fault::Says(200, "<DeleteResult></DeleteResult>"), 1);
+    assert_eq!(store.delete_all(&[KEY.to_owned(), "other".to_owned()]).await, Ok(()));
+    assert_eq!(store.head(KEY).await, Err(ObjectError::NotFound(KEY.to_owned())));
+}
+
 #[test]
 fn format_refuses_a_folder_whose_name_the_url_would_cut() {
     let server = S3Server::start();

@@ -35,6 +35,7 @@ pub fn run(world: &World, round: u64) {
         }
         file.close().await?;
         volume.rename("work/library/new", "work/library/by-library").await?;
+        volume.write("work/library/in-blocks", data(round)).await?;
         volume.close().await
     };
     tokio::runtime::Builder::new_current_thread()
@@ -44,5 +45,7 @@ pub fn run(world: &World, round: u64) {
         .block_on(work)
         .expect("works");
     assert!(fs::read(mount.path("work/library/by-library")).expect("reads") == data(round));
+    // The first mount has never had these blocks in its memory, so it finds them in the cache that it shares on disk.
+    assert!(fs::read(world.mounts[0].path("work/library/in-blocks")).expect("reads") == data(round));
     fs::write(mount.path("work/library/by-mount"), data(round)).expect("writes");
 }

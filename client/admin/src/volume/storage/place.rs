@@ -24,7 +24,9 @@ pub(crate) async fn choose_folder(
     let Some(storage) = &mut settings.storage else { return Ok(()) };
     if storage.kind != "file" && holdfast_blocks::object::spelling::unsigned(&storage.url).contains(['#', '?', '\\']) {
         return Err(ClientError::Usage(
-            "the bucket URL has a #, ? or \\, which is no part of a folder's name: write %23, %3F or %5C".to_owned(),
+            "the bucket URL has a #, ? or \\, which is no part of a folder's name: write %23, %3F or %5C. For a \
+             volume that is older than 0.10, end the URL before the # or ?, and write / for \\"
+                .to_owned(),
         ));
     }
     let mut hasty = storage.clone();

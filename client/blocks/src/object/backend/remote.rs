@@ -5,7 +5,7 @@ use super::opened::Opened;
 use crate::buffer::AlignedBuf;
 use crate::object::http::batch::{Item, Undeleted};
 use crate::object::http::cleaner::Cleaner;
-use crate::object::http::habits::{Habits, RuleFolders};
+use crate::object::http::habits::RuleFolders;
 use crate::object::http::{listing, witness};
 use crate::object::interface::{Backend, NotDeleted, Object, Page, PageToken, Put, PutMode};
 use crate::object::policy::attempt::Attempt;
@@ -13,7 +13,7 @@ use crate::object::settings::Settings;
 use crate::object::{BLOCKS_FOLDER, Body, Cause, ObjectError, sizes, spelling};
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::TryStreamExt;
+use futures::{TryFutureExt, TryStreamExt};
 use holdfast_common::error::with_causes;
 use object_store::path::Path;
 use object_store::{Attribute, Attributes, GetOptions, GetRange, GetResult, ObjectStoreExt, PutOptions, PutPayload};
@@ -29,7 +29,6 @@ pub struct RemoteStore {
     opened: Opened,
     prefix: Path,
     storage_class: Option<String>,
-    habits: Arc<Habits>,
     cleaner: Cleaner,
 }
 
@@ -42,7 +41,7 @@ impl fmt::Debug for RemoteStore {
 impl RemoteStore {
     /// The objects below `prefix`.
     pub fn open(mut opened: Opened, settings: &Settings<'_>, prefix: &str) -> Arc<dyn Backend> {
-        let habits = settings.connector.habits.clone();
+        let habits = &settings.connector.habits;
         let prefix = spelling::key_prefix(&settings.storage.url, &opened.path, prefix);
         let blocks = prefix.clone().join(BLOCKS_FOLDER);
         habits.expect_volume(&prefix, &blocks);
@@ -51,7 +50,7 @@ impl RemoteStore {
             habits.read_settings_with(reader, RuleFolders { top, blocks });
         }
         let storage_class = settings.get("storage_class").map(str::to_owned);
-        Arc::new(RemoteStore { opened, prefix, storage_class, habits, cleaner: settings.cleaner() })
+        Arc::new(RemoteStore { opened, prefix, storage_class, cleaner: settings.cleaner() })
     }
 
     /// Markers and the small parts of backups are short-lived, so a cold class would make them dearer.
@@ -138,6 +137,8 @@ pub(crate) async fn received(got: GetResult) -> object_store::Result<Bytes> {
 impl Backend for RemoteStore {
     async fn put(&self, key: &str, body: Body, mode: PutMode) -> Result<Put, ObjectError> {
         use object_store::Error::{AlreadyExists, NotImplemented};
+        // Some servers create the folders above a new object by themselves, also in an empty mount point.
+        self.check_folder().await?;
         let failure = match self.send_put(key, body, mode).await {
             Ok(()) => return Ok(Put::Stored),
             Err(error) if mode == PutMode::Replace => return Err(self.put_error(key, &error)),
@@ -155,8 +156,9 @@ impl Backend for RemoteStore {
     async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, ObjectError> {
         let is_whole = range.is_none();
         let options = GetOptions { range: range.map(GetRange::Bounded), ..Default::default() };
-        let got = self.opened.bucket.get_opts(&self.path(key), options).await;
-        let got = self.confirm(got.map_err(|error| self.error(key, &error))).await?;
+        let path = self.path(key);
+        let request = || self.opened.bucket.get_opts(&path, options.clone()).map_err(|error| self.error(key, &error));
+        let got = self.confirm_absence(request).await?;
         let size = got.meta.size;
         if is_whole && size > sizes::bytes_max(key) {
             return Err(ObjectError::refused(format!(
@@ -167,7 +169,8 @@ impl Backend for RemoteStore {
     }
 
     async fn head(&self, key: &str) -> Result<u64, ObjectError> {
-        self.confirm(self.size_at(&self.path(key), key).await).await
+        let path = self.path(key);
+        self.confirm_absence(|| self.size_at(&path, key)).await
     }
 
     async fn list_page(&self, folder: &str, token: Option<&PageToken>) -> Result<Page, ObjectError> {
@@ -186,7 +189,10 @@ impl Backend for RemoteStore {
         let Opened { bucket, endpoint, .. } = &self.opened;
         let paths: Vec<Path> = keys.iter().map(|key| self.path(key)).collect();
         if let [path] = &paths[..] {
-            return endpoint.delete(&**bucket, path).await.map(|()| None);
+            return match self.confirm_absence(|| endpoint.delete(&**bucket, path)).await {
+                Err(error) if !error.is(Cause::Missing) => Err(error),
+                _ => Ok(None),
+            };
         }
         let Err(undeleted) = endpoint.delete_batch(&paths).await else { return Ok(None) };
         match keys_left(&undeleted, keys, &paths) {
@@ -200,31 +206,38 @@ impl Backend for RemoteStore {
         copied.map_err(|error| self.error(from, &error))
     }
 
-    /// On WebDAV, the next put creates the folder.
     async fn prepare(&self) -> Result<(), ObjectError> {
-        self.habits.set_folder_new(true);
+        if self.is_webdav() {
+            self.opened.endpoint.create_collection(&self.prefix).await?;
+        }
         Ok(())
     }
 }
 
 impl RemoteStore {
+    fn is_webdav(&self) -> bool {
+        self.opened.listed_below.is_some()
+    }
+
     /// A WebDAV server whose disk is away lacks all objects, and their folder too.
     async fn check_folder(&self) -> Result<(), ObjectError> {
-        let is_required = self.opened.listed_below.is_some() && self.habits.is_folder_required();
-        if is_required && self.opened.endpoint.list_collection(&self.prefix).await?.is_none() {
+        if self.is_webdav() && !self.opened.endpoint.has_collection(&self.prefix).await? {
             return Err(witness::no_folder(self.prefix.as_ref()));
         }
         Ok(())
     }
 
-    /// An object shows that its folder exists. A missing one counts only if the folder is still there.
-    async fn confirm<T>(&self, answer: Result<T, ObjectError>) -> Result<T, ObjectError> {
-        match &answer {
-            Ok(_) => self.habits.set_folder_new(false),
-            Err(failure) if failure.is(Cause::Missing) => self.check_folder().await?,
-            Err(_) => {}
+    /// Sends a request. On WebDAV, something is missing only if the volume's folder is there, and the request then
+    /// misses it again: the disk may have returned just after the first one.
+    async fn confirm_absence<T, Fut>(&self, request: impl Fn() -> Fut) -> Result<T, ObjectError>
+    where
+        Fut: Future<Output = Result<T, ObjectError>>,
+    {
+        match request().await {
+            Err(error) if error.is(Cause::Missing) && self.is_webdav() => self.check_folder().await?,
+            answer => return answer,
         }
-        answer
+        request().await
     }
 
     async fn size_at(&self, path: &Path, key: &str) -> Result<u64, ObjectError> {
@@ -253,8 +266,11 @@ impl RemoteStore {
     /// begin with `below`.
     async fn page_of_collection(&self, collection: &Path, below: &str) -> Result<Page, ObjectError> {
         let mut page = Page::default();
-        let Some(listed) = self.opened.endpoint.list_collection(collection).await? else {
-            return self.check_folder().await.map(|()| page);
+        let missing = || ObjectError::new(Cause::Missing, collection.as_ref());
+        let request = || async { self.opened.endpoint.list_collection(collection).await?.ok_or_else(missing) };
+        let listed = match self.confirm_absence(request).await {
+            Err(error) if error.is(Cause::Missing) => return Ok(page),
+            listed => listed?,
         };
         let depth = collection.parts().count() + 1;
         // A directory also lists itself, and a server may list more than one level.

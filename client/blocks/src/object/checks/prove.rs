@@ -17,13 +17,13 @@ const FOLDER: &str = "proof";
 /// # Errors
 /// The message names the step that failed, and what to check.
 pub async fn prove(store: &Store, block_bytes: u32) -> Result<(), ClientError> {
-    store.prepare().await.map_err(|error| failed("prepare the bucket", &error, "does it exist, may we write to it"))?;
     let key = &format!("{FOLDER}/{:016x}", random::number());
     let bytes = &noise(LEN);
     let block_len = (block_bytes + sums::tail_len(block_bytes)) as usize;
     let size_limits = "limits for the size of a request, in the store and in proxies";
+    let first_put = store.prepare().and_then(|()| store.put(key, bytes.clone()));
     let selection: [(&str, Answer<'_, ()>, &str); 9] = [
-        ("put", store.put(key, bytes.clone()), "bucket URL, credentials, region, permission to write"),
+        ("put", first_put.boxed(), "bucket URL, credentials, region, permission to write"),
         ("get", steps::has_bytes(store, key, bytes).boxed(), "permission to read"),
         // After a lost reply, we put an object again. Some stores forbid that, or need another permission for it.
         ("put again", store.put(key, bytes.clone()), "permission to overwrite, and no lock on objects"),

@@ -255,8 +255,10 @@ impl Target for Remote {
 
     async fn delete(&self, key: &str) -> Result<bool, ObjectError> {
         let path = self.path(key)?;
-        self.policy.retry(None, "delete", key, 0, || self.endpoint.delete(&*self.bucket, &path)).await?;
-        Ok(true)
+        match self.policy.retry(None, "delete", key, 0, || self.endpoint.delete(&*self.bucket, &path)).await {
+            Err(error) if !error.is(Cause::Missing) => Err(error),
+            _ => Ok(true),
+        }
     }
 }
 

@@ -94,12 +94,10 @@ pub fn of_s3(body: &str) -> Option<Undeleted> {
     }))
 }
 
-/// Whether S3's reply answers for so many objects. A quiet one names only the failures.
-pub(crate) fn is_whole_of_s3(body: &str, count: usize) -> bool {
-    xml::parse(body).top.children("DeleteResult").all(|result| {
-        let deleted_count = result.children("Deleted").count();
-        deleted_count == 0 || deleted_count + result.children("Error").count() >= count
-    })
+/// How many objects S3's reply answers for.
+pub(crate) fn count_of_s3(body: &str) -> usize {
+    let count = |result: &xml::Element| result.children("Deleted").chain(result.children("Error")).count();
+    xml::parse(body).top.children("DeleteResult").map(count).sum()
 }
 
 /// How many objects Azure's reply answers for.

@@ -1,6 +1,6 @@
-//! Endpoint: the requests about a whole bucket, which are listings and batch deletions. We send them ourselves, because
-//! the parsers of crate object_store fail at a key that is none of its paths, drop storage classes, and search the
-//! names of deleted objects for error codes. No message of this file contains a credential.
+//! Endpoint: the requests about a whole bucket, which are listings, batch deletions and the folders of WebDAV. We send
+//! them ourselves, because the parsers of crate object_store fail at a key that is none of its paths, drop storage
+//! classes, and search the names of deleted objects for error codes. No message of this file contains a credential.
 
 use super::batch::{self, Undeleted};
 use super::cleaner::Cleaner;
@@ -99,7 +99,7 @@ impl Endpoint {
 
     /// The same for what a collection of WebDAV has, and the collection itself. None: it does not exist.
     pub async fn list_collection(&self, collection: &Path) -> Result<Option<Page>, ObjectError> {
-        let page = self.propfind(collection).await?;
+        let page = self.propfind(collection, "1").await?;
         if page.is_none() && self.is_listed_above(collection).await? {
             return Err(ObjectError::unavailable(format!(
                 "the server has a folder {collection}, but does not list it"
@@ -108,22 +108,34 @@ impl Endpoint {
         Ok(page)
     }
 
-    async fn propfind(&self, collection: &Path) -> Result<Option<Page>, ObjectError> {
+    /// Whether a WebDAV server has a collection. It is cheaper than a listing.
+    pub async fn has_collection(&self, collection: &Path) -> Result<bool, ObjectError> {
+        Ok(self.propfind(collection, "0").await?.is_some())
+    }
+
+    /// Creates a collection of WebDAV, and the missing ones between it and the bucket's URL.
+    pub async fn create_collection(&self, collection: &Path) -> Result<(), ObjectError> {
+        if self.has_collection(collection).await? {
+            return Ok(());
+        }
+        let no_bucket = || ObjectError::new(Cause::NoBucket, "the server has no collection at the bucket URL");
+        Box::pin(self.create_collection(&collection.parent().ok_or_else(no_bucket)?)).await?;
+        let method = Method::from_bytes(b"MKCOL").unwrap_or_default();
+        let create = request(method, &self.url_of_collection(collection), OwnRequest::Folder, String::new())?;
+        self.send(create).await?.map(drop).ok_or_else(no_bucket)
+    }
+
+    async fn propfind(&self, collection: &Path, depth: &str) -> Result<Option<Page>, ObjectError> {
         let method = Method::from_bytes(b"PROPFIND").unwrap_or_default();
         let mut find = request(method, &self.url_of(collection), OwnRequest::Listing, String::new())?;
-        set(&mut find, "depth", "1")?;
+        set(&mut find, "depth", depth)?;
         self.list(find).await
     }
 
     /// Whether the parent of a collection names it. Then its 404 is that of a proxy.
     async fn is_listed_above(&self, collection: &Path) -> Result<bool, ObjectError> {
         let Some(parent) = collection.parent() else { return Ok(false) };
-        let siblings = match self.propfind(&parent).await {
-            Ok(page) => page.unwrap_or_default().entries,
-            // The keys may be limited to the collection.
-            Err(error) if !error.is_outage() => return Ok(false),
-            Err(error) => return Err(error),
-        };
+        let siblings = Box::pin(self.list_collection(&parent)).await?.unwrap_or_default().entries;
         let path: Vec<u8> = percent_decode_str(self.url_of(collection).path()).chain(*b"/").collect();
         Ok(siblings.iter().any(|entry| entry.key == path))
     }
@@ -159,11 +171,12 @@ impl Endpoint {
         let reply = self.send(request).await?.unwrap_or_default();
         self.habits.notice_batch(&reply);
         let reply = String::from_utf8_lossy(&reply);
-        let (undeleted, is_whole) = if is_azure {
-            (batch::of_azure(&reply), batch::count_of_azure(&reply) >= paths.len())
+        let (undeleted, answered_count) = if is_azure {
+            (batch::of_azure(&reply), batch::count_of_azure(&reply))
         } else {
-            (batch::of_s3(&reply), batch::is_whole_of_s3(&reply, paths.len()))
+            (batch::of_s3(&reply), batch::count_of_s3(&reply))
         };
+        let is_whole = answered_count >= paths.len();
         match undeleted {
             Some(Undeleted { items, error }) if is_whole => Err(Undeleted { items, error: self.clean(error) }),
             Some(undeleted) => Err(self.clean(undeleted.error).into()),
@@ -172,19 +185,18 @@ impl Endpoint {
         }
     }
 
-    /// One attempt to delete one object of `bucket`, which may be missing. A reply that a proxy may have given counts
-    /// only if the object is gone afterwards. On Azure, the crate would send a batch, and lose the code of its error.
+    /// One attempt to delete one object of `bucket`. It may fail with `Cause::Missing`. A reply that a proxy may have
+    /// given counts only if the object is gone afterwards. On Azure, the crate would send a batch, and lose the code of
+    /// its error.
     pub async fn delete(&self, bucket: &dyn object_store::ObjectStore, path: &Path) -> Result<(), ObjectError> {
         if self.dialect == Dialect::Azure {
             return self.delete_batch(std::slice::from_ref(path)).await.map_err(|left| left.error);
         }
         let failed = |error| self.cleaner.error(path.as_ref(), &error);
-        let failure = match bucket.delete(path).await.map_err(failed) {
-            Ok(()) => return Ok(()),
-            Err(doubt) if doubt.is(Cause::Unconfirmed) => bucket.head(path).await.map_or_else(failed, |_| doubt),
-            Err(failure) => failure,
-        };
-        if failure.is(Cause::Missing) { Ok(()) } else { Err(failure) }
+        match bucket.delete(path).await.map_err(failed) {
+            Err(doubt) if doubt.is(Cause::Unconfirmed) => Err(bucket.head(path).await.map_or_else(failed, |_| doubt)),
+            deleted => deleted,
+        }
     }
 
     fn batch_of_s3(&self, paths: &[Path]) -> Result<HttpRequest, ObjectError> {
@@ -223,6 +235,15 @@ impl Endpoint {
         let mut url = self.url.clone();
         if let Ok(mut segments) = url.path_segments_mut() {
             segments.extend(path.parts());
+        }
+        url
+    }
+
+    /// It ends with a slash, without which nginx creates no collection.
+    fn url_of_collection(&self, collection: &Path) -> Url {
+        let mut url = self.url_of(collection);
+        if let Ok(mut segments) = url.path_segments_mut() {
+            segments.push("");
         }
         url
     }

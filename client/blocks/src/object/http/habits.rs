@@ -46,9 +46,6 @@ pub struct Habits {
     blocks: OnceLock<String>,
     /// The path of the volume's folder in the bucket, after a slash. Unset for an import or an export.
     folder: OnceLock<String>,
-    /// From `Store::prepare` until an object is seen. At any other time, a WebDAV server that lacks that folder has
-    /// lost its disk.
-    is_folder_new: AtomicBool,
     has_warned: AtomicBool,
     ignores_ranges: AtomicBool,
     /// The region of the bucket, if requests are signed for another one.
@@ -72,19 +69,10 @@ impl Habits {
         self.blocks.get_or_init(|| format!("/{blocks}/"));
     }
 
-    pub fn set_folder_new(&self, is_new: bool) {
-        self.is_folder_new.store(is_new, Relaxed);
-    }
-
-    pub fn is_folder_required(&self) -> bool {
-        !self.is_folder_new.load(Relaxed)
-    }
-
-    /// Whether the path of a request is that of the volume's folder, and the request may not create it.
-    pub fn is_required_folder(&self, path: &str) -> bool {
+    /// Whether the path of a request is that of the volume's folder.
+    pub fn is_folder(&self, path: &str) -> bool {
         let path = percent_decode_str(path).decode_utf8_lossy();
-        self.is_folder_required()
-            && self.folder.get().is_some_and(|folder| path.trim_end_matches('/').ends_with(folder))
+        self.folder.get().is_some_and(|folder| path.trim_end_matches('/').ends_with(folder))
     }
 
     pub fn has_blocks(&self) -> bool {

@@ -46,6 +46,8 @@ const CONDITIONS: [&str; 3] = ["if-none-match", "x-goog-if-generation-match", FO
 pub enum OwnRequest {
     Listing,
     Batch,
+    /// Creates a collection of WebDAV for `prepare`.
+    Folder,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -105,7 +107,7 @@ impl HttpService for Wire {
             self.own.policy.retry(None, "put", request.uri().path(), len, || self.once(&request)).await
         } else if uploads::is_completion(&request) {
             uploads::complete(&self.own.policy, &request, || self.once(&request)).await
-        } else if request.method() == "MKCOL" && self.own.habits.is_required_folder(request.uri().path()) {
+        } else if self.would_recreate_folder(&request) {
             self.find_folder(&request).await
         } else {
             self.once(&request).await
@@ -133,6 +135,12 @@ impl Wire {
         *head.method_mut() = Method::HEAD;
         *head.uri_mut() = request.uri().clone();
         self.once(&head).await.is_ok_and(|response| response.status() == StatusCode::NOT_FOUND)
+    }
+
+    /// Whether crate object_store asks for the volume's folder, as it does after a put has found no parent.
+    fn would_recreate_folder(&self, request: &HttpRequest) -> bool {
+        let is_of_prepare = request.extensions().get() == Some(&OwnRequest::Folder);
+        request.method() == "MKCOL" && !is_of_prepare && self.own.habits.is_folder(request.uri().path())
     }
 
     /// Takes the place of a request that would create the volume's folder. In an empty mount point, new objects would

@@ -307,7 +307,8 @@ impl Store {
     pub fn prepare(&self) -> Answer<'_, ()> {
         Box::pin(async move {
             self.pass_guard(0).await?;
-            self.shared.access.run(|backend| async move { backend.prepare().await }).await
+            let attempt_once = || self.shared.access.run(|backend| async move { backend.prepare().await });
+            self.shared.requests.run("put", "", 0, attempt_once).await
         })
     }
 

@@ -13,7 +13,7 @@ use crate::object::http::habits::Habits;
 use crate::object::open::{open_watched, settings_of};
 use crate::object::policy::refusals::Refusals;
 use crate::object::source::Source;
-use crate::object::{DELETE_ALL_MAX, ObjectError, Store, aside, open};
+use crate::object::{Cause, DELETE_ALL_MAX, ObjectError, Store, aside, open};
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use holdfast_common::error::ClientError;
@@ -223,14 +223,17 @@ impl Trial {
 
     async fn clean_up(&self) -> Result<(), ObjectError> {
         self.remove_written().await?;
-        // A real directory is gone with all that was in it, and `remove_written` has confirmed that.
-        if self.source.is_bucket() {
-            // A store may report a bulk delete that it has not done.
-            let left = self.store.list("").await?;
-            let deletions = stream::iter(&left).map(Ok);
-            deletions.try_for_each_concurrent(self.plan.at_once, |(key, _)| self.store.delete(key)).boxed().await?;
-            self.lists("", &BTreeSet::new()).await?;
+        if !self.source.is_bucket() {
+            return match self.store.check_folder().await {
+                Ok(()) => Err(wrong("it is still there after its deletion")),
+                Err(error) if error.is(Cause::NoDirectory) => Ok(()),
+                Err(error) => Err(error),
+            };
         }
-        Ok(())
+        // A store may report a bulk delete that it has not done.
+        let left = self.store.list("").await?;
+        let deletions = stream::iter(&left).map(Ok);
+        deletions.try_for_each_concurrent(self.plan.at_once, |(key, _)| self.store.delete(key)).boxed().await?;
+        self.lists("", &BTreeSet::new()).await.map(drop)
     }
 }
