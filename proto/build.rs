@@ -32,6 +32,7 @@ const FILES: &[&str] = &[
     "undo.proto",
     "guess.proto",
     "listing.proto",
+    "control.proto",
     "meta.proto",
     "raft.proto",
     "admin.proto",

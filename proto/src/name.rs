@@ -18,6 +18,11 @@ pub fn cookie(name: &[u8]) -> u64 {
     ((hash ^ (hash >> 33)) & (u64::MAX >> 1)).max(COOKIE_MIN)
 }
 
+/// The place of a name in a listing. Several names may have one cookie.
+pub fn rank(name: &[u8]) -> (u64, &[u8]) {
+    (cookie(name), name)
+}
+
 /// 1 to 255 bytes, without '/' and NUL, and neither "." nor "..". Not necessarily UTF-8.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Name(Bytes);

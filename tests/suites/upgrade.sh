@@ -183,6 +183,11 @@ assert open(f"{other}/{name}", "rb").read() == 3 * data
 P
 }
 
+new_command_advises_a_remount() {
+  local said
+  ! said=$("$bin/holdfast" who "$home/mnt-old" 2>&1) && [[ $said == *"holdfast remount"* ]]
+}
+
 cluster_verified() { "$bin/holdfast" cluster verify "$meta"; }
 
 [ -n "${RELEASED:-}" ] || build_release_before
@@ -211,6 +216,7 @@ else
   check "the release before refuses the data" old_is_refused
 fi
 check "its client mounts a loaded volume that is encrypted" old_client_mounts_a_loaded_volume
+check "a new command on its mount advises a remount" new_command_advises_a_remount
 check "its mount is handed over" old_mount_is_handed_over rw
 check "so is one with writeback" old_mount_is_handed_over writeback
 check "the program with the old library still writes" library_goes_on

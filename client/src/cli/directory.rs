@@ -13,9 +13,8 @@ use holdfast_fuse::control;
 use holdfast_fuse::mount::table;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::url::MetaUrl;
-use holdfast_proto::FsErrno;
+use holdfast_proto::{FsErrno, pb};
 use nix::sys::statvfs::{FsFlags, statvfs};
-use serde_json::Value;
 use std::fs::File;
 use std::io;
 use std::path::{Component, Path, PathBuf};
@@ -105,15 +104,14 @@ pub fn resolve_in(layout: &Layout, volumes: Vec<String>, word: &str) -> Result<(
 /// # Errors
 /// The directory cannot be opened, or its mount does not answer.
 pub fn inode(dir: &Path) -> Result<u64, ClientError> {
-    let ask = || -> io::Result<Value> {
+    let ask = || -> io::Result<pb::InfoReply> {
         let opened = File::open(dir)?;
         // With --writeback, only the mount may know the directory so far.
         opened.sync_all()?;
-        Ok(serde_json::from_str(&control::ask(&opened, control::IOCTL_INFO)?)?)
+        control::call(&opened, pb::InfoRequest {})
     };
     // stat(2) shows other numbers for the root of a mount, and in snapshots.
-    let ino = ask().context(dir.printable())?["ino"].as_u64();
-    Ok(ino.ok_or("unsupported").context(dir.printable())?)
+    Ok(ask().context(dir.printable())?.ino)
 }
 
 fn share_node(some: &[String], others: &[String]) -> bool {

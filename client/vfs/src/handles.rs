@@ -6,7 +6,6 @@ use holdfast_common::Ino;
 use holdfast_data::{OpenFile, Owners, SessionId};
 use holdfast_notes::kinds;
 use holdfast_proto::FsErrno;
-use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -80,8 +79,6 @@ pub struct FileHandle {
     pub attached_session: AtomicU64,
     /// An earlier process of the mount has opened the file, and this one has not asked for its size yet.
     pub is_inherited: AtomicBool,
-    /// The report of `info`, which the kernel fetches in pieces.
-    pub info: Mutex<Option<Arc<str>>>,
 }
 
 impl FileHandle {
@@ -98,7 +95,6 @@ impl FileHandle {
             atime_due: AtomicBool::new(atime_due),
             attached_session: AtomicU64::new(0),
             is_inherited: AtomicBool::new(false),
-            info: Mutex::new(None),
         }
     }
 

@@ -128,7 +128,6 @@ pub struct Vfs<M: MetaApi> {
     mappings: MappingGuard<M>,
     tree_walks: tree_walks::TreeWalks,
     file_uses: FileUses,
-    who_reports: ops::who::Reports,
     moments: moments::Moments<M>,
     removers: process::removers::Removers,
     /// Unset without a kernel.
@@ -157,7 +156,6 @@ impl<M: MetaApi> Vfs<M> {
             subscribers: Subscribers::default(),
             tree_walks: tree_walks::TreeWalks::new(),
             file_uses: FileUses::new(inodes.clone(), files.clone()),
-            who_reports: Default::default(),
             moments: moments::Moments::new(),
             removers: Default::default(),
             device: OnceLock::new(),

@@ -1,5 +1,5 @@
 //! The walks that a mount does for commands, one for each open directory. A task produces the records of a walk, and
-//! the command fetches them with ioctls. The next server of a mount knows no walk, so the command goes on by itself.
+//! the command fetches them. The next server of a mount knows no walk, so the command begins another one.
 
 use crate::Fh;
 use holdfast_common::error::ClientError;
@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout_at};
 const WALKS_MAX: usize = 8;
 /// Records that wait for the command.
 const RECORDS_MAX: usize = 1024;
-/// The records of one reply. They fit into the answer to an ioctl.
+/// The records of one reply. They fit into one page, so no reply needs a second ioctl.
 const REPLY_BYTES_MAX: usize = 8000;
 /// A reply waits so long for more records. Then the command can show its progress, and can be stopped.
 const REPLY_WAIT: Duration = Duration::from_millis(250);

@@ -13,7 +13,7 @@ use siphasher::sip::SipHasher13;
 use std::hash::{Hash, Hasher};
 use std::ops::ControlFlow;
 
-/// Size of a reply, bytes. The answer to an ioctl has room for this and one more entry.
+/// A reply ends with the entry that takes it beyond this size, bytes.
 const BYTES_MAX: usize = 7500;
 /// Enough names to fill a reply, in the measure of `ReaddirQuery`.
 const LISTED_BYTES: u32 = 6 << 10;

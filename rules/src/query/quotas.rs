@@ -10,7 +10,7 @@ use holdfast_proto::{limits, pb};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-/// So many fit into the answer to an ioctl.
+/// A reply has at most so many quotas.
 const OWN_MAX: usize = 128;
 /// Groups of one caller that are looked up.
 const GROUPS_MAX: usize = 1024;

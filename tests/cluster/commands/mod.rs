@@ -2,6 +2,7 @@
 
 mod ambiguous_values;
 pub mod bad_input;
+mod control;
 pub mod first_day;
 pub mod fsck;
 pub mod gc;

@@ -1,5 +1,7 @@
 //! A mount with `writeback` meets compaction, a queue that never ends, and a full volume.
 
+use holdfast_fuse::control;
+use holdfast_proto::pb::CompactRequest;
 use holdfast_tests::admin::http_get;
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::faulty_http::{Fault, FaultyHttp};
@@ -69,7 +71,7 @@ fn a_file_and_its_copy_stay_readable_after_another_mount_has_repacked_the_volume
     let (bytes, old) = write_twice(&writer.path("d/f"), &meta);
     // As the daily repack does, this looks at no directory, so the writer keeps its own.
     let root = File::open(&other.dir).expect("opens");
-    while holdfast_fuse::control::compact(&root, 0).expect("repacks").is_some() {}
+    while control::call(&root, CompactRequest { from: 0 }).expect("repacks").next.is_some() {}
     wait_for("the old object to go", || (!old.exists()).then_some(()));
     fs::copy(writer.path("d/f"), writer.path("d/copy")).expect("shares the slices");
     assert!(read_directly(&writer.path("d/copy")) == bytes);

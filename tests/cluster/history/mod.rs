@@ -9,4 +9,5 @@ pub mod trash;
 pub mod trash_exemptions;
 mod undo;
 mod undo_access;
+mod undo_shares;
 pub mod untrash;

@@ -12,7 +12,7 @@ use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::MetaApi;
 use holdfast_proto::limits::CHUNK_BYTES;
-use holdfast_proto::pb::Piece;
+use holdfast_proto::pb::{CacheAim, Piece};
 use std::collections::HashSet;
 use std::ops::Range;
 
@@ -30,18 +30,22 @@ pub struct Near {
     pub total: u64,
 }
 
-/// What to do with the part. The numbers are those of the request to a mount.
+/// What to do with the part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Aim {
-    Check = 0,
-    Evict = 1,
+    Check,
+    Evict,
     /// It was just read. The disk gets what it has missed because it was busy, or because the memory had the bytes.
-    Complete = 2,
+    Complete,
 }
 
-impl Aim {
-    pub fn of(number: u64) -> Option<Aim> {
-        [Aim::Check, Aim::Evict, Aim::Complete].into_iter().find(|aim| *aim as u64 == number)
+impl From<CacheAim> for Aim {
+    fn from(aim: CacheAim) -> Aim {
+        match aim {
+            CacheAim::Check => Aim::Check,
+            CacheAim::Evict => Aim::Evict,
+            CacheAim::Complete => Aim::Complete,
+        }
     }
 }
 

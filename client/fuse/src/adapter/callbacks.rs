@@ -577,7 +577,8 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         reply: ReplyEmpty,
     ) {
         if name.as_bytes() == control::PERMIT_XATTR.to_bytes() {
-            self.permits.give(self.ino(ino), control::offset_of(value));
+            let number = value.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
+            self.permits.give(self.ino(ino), number);
             return reply.ok();
         }
         let value = xattr::to_volume(self.view.ids, name, value);

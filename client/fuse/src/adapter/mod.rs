@@ -15,6 +15,7 @@ pub(crate) mod agent;
 mod call;
 mod callbacks;
 pub(crate) mod capabilities;
+mod command;
 pub mod drive;
 mod entries;
 mod failed_lookups;
@@ -38,7 +39,6 @@ pub(crate) mod solo;
 mod space;
 pub(crate) mod sync_flag;
 mod thread;
-mod undo;
 pub mod view;
 mod visibility;
 mod xattr;
@@ -52,6 +52,7 @@ use self::permits::Permits;
 use self::repeats::Repeats;
 use self::solo::Solo;
 use self::view::View;
+use crate::control::pages::LongReplies;
 use bytes::Bytes;
 use fuser::{Errno, INodeNo, Request};
 use fuser::{
@@ -82,6 +83,7 @@ pub struct Adapter<M: MetaApi> {
     pub(super) permits: Permits,
     /// Sources of clones. Nobody may clone what he cannot open.
     pub(super) sources: Permits,
+    long_replies: Arc<LongReplies>,
     pub(super) repeats: Arc<Repeats>,
     pub(super) gate: Arc<Gate>,
     interrupts: Arc<Interrupts>,
@@ -127,6 +129,7 @@ impl<M: MetaApi> Adapter<M> {
             failed_lookups: Arc::new(FailedLookups::for_this_kernel()),
             permits: permits(false),
             sources: permits(true),
+            long_replies: Arc::default(),
             repeats: Arc::new(Repeats::new(vfs.notes().clone())),
             gate: Arc::default(),
             interrupts: Interrupts::watched(),

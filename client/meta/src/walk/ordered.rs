@@ -76,6 +76,13 @@ impl<M: MetaApi> Walk<M> {
         walk
     }
 
+    /// Makes a new walk skip the entries of its top up to this cookie.
+    #[must_use]
+    pub fn after(mut self, cookie: u64) -> Self {
+        self.lister.waiting.values_mut().for_each(|start| start.after = cookie);
+        self
+    }
+
     /// The entries of this directory come next. It is the last entry, or what that leads to as a symbolic link.
     pub fn enter(&mut self, ino: u64) {
         self.path.extend((!self.open.is_empty()).then_some(b'/'));

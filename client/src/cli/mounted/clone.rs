@@ -4,9 +4,11 @@
 use super::files::{failed, open_above};
 use crate::cli::output::Output;
 use crate::cli::terminal::spinner;
+use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::control;
+use holdfast_proto::pb;
 use serde_json::json;
 use std::fs::File;
 use std::io;
@@ -67,12 +69,14 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
 
 /// Clones `source` to a name in a directory. Returns the number of files and directories.
 pub(super) fn copy(source: &File, target: (&File, &[u8]), read_only: bool) -> io::Result<u64> {
-    let (mut id, progress) = (0, spinner("cloning"));
+    let (dir, name) = target;
+    let mut request = pb::CloneTreeRequest { name: Bytes::copy_from_slice(name), read_only, id: 0 };
+    let progress = spinner("cloning");
     let outcome = loop {
-        match control::clone(source, target.0, target.1, read_only, id) {
+        match control::call_with_source(dir, Some(source), request.clone()) {
             Ok(reply) if reply.is_whole => break Ok(reply.count),
             Ok(reply) => {
-                id = reply.id;
+                request.id = reply.id;
                 progress.set_message(format!("cloning: {} files and directories", reply.count));
             }
             Err(error) if error.raw_os_error() == Some(libc::EBUSY) => {

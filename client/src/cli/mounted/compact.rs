@@ -2,13 +2,13 @@
 //! same by themselves after many writes. The mount that has the file does the work, so no credentials are needed.
 
 use super::entry::Entry;
-use super::files::{self, Failures, failed, is_passed_over};
+use super::files::{self, Failures, failed, is_passed_over, is_unserved};
 use crate::cli::terminal::{bar, spinner};
 use crate::cli::{print_json, print_line};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::control;
-use holdfast_proto::ROOT_INO;
+use holdfast_proto::{ROOT_INO, pb};
 use nix::sys::statvfs::{FsFlags, Statvfs, statvfs};
 use serde_json::json;
 use std::fs::{self, File, OpenOptions};
@@ -55,17 +55,18 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
             let (before, after) = match compact(short_path, metadata.len()) {
                 Ok(counts) => counts,
                 Err(error) if is_passed_over(&error) || is_in_snapshot(short_path, &error) => return Ok(()),
-                Err(error) if error.raw_os_error() == Some(libc::ENOTTY) => return Err(failed(path, &error)),
+                Err(error) if is_unserved(&error) => return Err(failed(path, &error)),
                 Err(error) => {
                     failures.add(failed(path, &error));
                     return Ok(());
                 }
             };
+            // A rewrite may leave the number of pieces as it is.
             if after.compacted_bytes == before.compacted_bytes {
                 return Ok(());
             }
             changed_count += 1;
-            let (before, after) = (before.slice_count, after.slice_count);
+            let (before, after) = (before.piece_count, after.piece_count);
             let path = path.to_string_lossy();
             match args.json {
                 true => print_json(&json!({ "changed": true, "path": path, "slices_before": before, "slices": after })),
@@ -88,33 +89,23 @@ fn is_in_snapshot(path: &Path, error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::ReadOnlyFilesystem && statvfs(path).is_ok_and(is_writable)
 }
 
-/// What a mount reports about an open file. A rewrite may leave the number of its slices as it is.
-#[derive(Debug, Default, serde::Deserialize)]
-#[serde(default)]
-struct Layout {
-    slice_count: u64,
-    compacted_bytes: u64,
-}
-
-impl Layout {
-    fn of(file: &File) -> io::Result<Layout> {
-        Ok(serde_json::from_str(&control::ask(file, control::IOCTL_INFO)?)?)
-    }
+fn layout(file: &File) -> io::Result<pb::FileLayout> {
+    Ok(control::call(file, pb::InfoRequest {})?.layout.unwrap_or_default())
 }
 
 /// Returns the layout before and after.
-fn compact(path: &Path, size: u64) -> io::Result<(Layout, Layout)> {
+fn compact(path: &Path, size: u64) -> io::Result<(pb::FileLayout, pb::FileLayout)> {
     let file =
         OpenOptions::new().read(true).write(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path)?;
-    let before = Layout::of(&file)?;
+    let before = layout(&file)?;
     let progress = bar("compacting", size);
     let mut from = Some(0);
     while let Some(at) = from {
         progress.set_position(at);
-        from = control::compact(&file, at)?;
+        from = control::call(&file, pb::CompactRequest { from: at })?.next;
     }
     progress.finish_and_clear();
-    Ok((before, Layout::of(&file)?))
+    Ok((before, layout(&file)?))
 }
 
 /// Frees objects that small files share, if the path is the mounted directory, and the caller is root.
@@ -125,8 +116,8 @@ fn compact_volume(path: &Path) -> io::Result<()> {
     }
     let (dir, waiting) = (File::open(path)?, spinner("freeing objects that small files share"));
     let all = loop {
-        match control::compact(&dir, 0) {
-            Ok(Some(_)) => {}
+        match control::call(&dir, pb::CompactRequest { from: 0 }) {
+            Ok(reply) if reply.next.is_some() => {}
             // A client that may use a part of the volume compacts files, but not what they share with others.
             Err(error) if error.raw_os_error() == Some(libc::EACCES) => break Ok(()),
             other => break other.map(drop),

@@ -19,6 +19,12 @@ pub fn is_passed_over(error: &io::Error) -> bool {
     matches!(error.kind(), NotFound | StaleNetworkFileHandle | ExecutableFileBusy)
 }
 
+/// Whether a request has failed because the file is on another filesystem, or on a mount that is too old. It would fail
+/// for all files there.
+pub fn is_unserved(error: &io::Error) -> bool {
+    error.raw_os_error() == Some(libc::ENOTTY) || control::is_too_old(error)
+}
+
 pub fn failed(path: &Path, error: &io::Error) -> ClientError {
     let why = match error.raw_os_error() {
         Some(libc::ENOTTY) => "not on a holdfast mount".to_owned(),
@@ -38,12 +44,9 @@ pub fn open_to_ask(path: &Path) -> io::Result<File> {
     open(libc::O_NOATIME).or_else(|_| open(0))
 }
 
-/// As `failed`, for an ioctl that came with version 0.9.
-pub fn unanswered(path: &Path, file: &File, error: &io::Error) -> ClientError {
+/// As `failed`, for a request that the mount passes on to the cluster.
+pub fn unanswered(path: &Path, error: &io::Error) -> ClientError {
     let why = match error.raw_os_error() {
-        Some(libc::ENOTTY) if control::ask(file, control::IOCTL_INFO).is_ok() => {
-            "its mount is too old for this command: run `holdfast remount` as root"
-        }
         Some(libc::EOPNOTSUPP) => "its mount shows a past moment, or the nodes are too old for this command",
         Some(libc::EACCES) => "permission denied: the mount of a token cannot ask that",
         Some(libc::EBUSY) => "too many are asking: try again",

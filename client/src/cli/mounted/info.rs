@@ -6,6 +6,8 @@ use crate::cli::{print_json, print_line};
 use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::table;
+use holdfast_proto::limits::CHUNK_BYTES;
+use holdfast_proto::pb;
 use holdfast_vfs::Device;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
@@ -62,12 +64,42 @@ fn report(path: &Path) -> Result<Value, ClientError> {
         "uid": metadata.uid(), "gid": metadata.gid(),
     });
     if metadata.is_file() {
-        let said = summary::info(path).context(path.printable())?;
-        if let (Value::Object(report), Value::Object(said)) = (&mut report, said) {
-            report.extend(said);
-        }
+        let info = summary::info(path).context(path.printable())?;
+        let layout = info.layout.unwrap_or_default();
+        report["ino"] = info.ino.into();
+        report["size"] = layout.size.into();
+        report["nlink"] = layout.nlink.into();
+        report["data_version"] = layout.data_version.into();
+        report["chunks"] = layout.size.div_ceil(CHUNK_BYTES.into()).into();
+        report["slice_count"] = layout.piece_count.into();
+        report["slices"] = layout.pieces.into_iter().map(piece_report).collect();
+        report["imported_bytes"] = json!(layout.imported_bytes);
+        report["compacted_bytes"] = layout.compacted_bytes.into();
     }
     Ok(report)
+}
+
+fn piece_report(layout: pb::PieceLayout) -> Value {
+    let piece = layout.piece.unwrap_or_default();
+    let mut report = json!({
+        "chunk": piece.chunk,
+        "chunk_offset": piece.chunk_offset,
+        "len": piece.len,
+        "slice_id": piece.slice_id,
+        "slice_offset": piece.slice_offset,
+        "slice_len": piece.slice_len,
+        "objects": layout.objects,
+        "inline": piece.is_inline(),
+    });
+    if let Some(origin) = &piece.origin {
+        report["imported"] = json!({
+            "source": layout.source_url,
+            "key": String::from_utf8_lossy(&origin.key),
+            "version": origin.version,
+            "offset": origin.offset + u64::from(piece.slice_offset),
+        });
+    }
+    report
 }
 
 fn kind(metadata: &Metadata) -> &'static str {

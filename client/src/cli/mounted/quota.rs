@@ -27,7 +27,7 @@ pub struct Args {
 pub fn run(args: &Args) -> Result<(), ClientError> {
     let path = &args.path;
     let file = open_to_ask(path).map_err(|error| failed(path, &error))?;
-    let reply = control::own_quotas(&file).map_err(|error| unanswered(path, &file, &error))?;
+    let reply = control::call(&file, pb::OwnQuotasRequest {}).map_err(|error| unanswered(path, &error))?;
     let (quotas, mut lines): (Vec<_>, Vec<_>) = reply.quotas.iter().map(|quota| shown(quota, path)).unzip();
     if lines.is_empty() {
         lines.push("no quota limits you here; df shows the limit of the volume".to_owned());

@@ -4,8 +4,10 @@ use super::files::{Failures, failed, open_above};
 use crate::cli::flags::gone::GoneFlag;
 use crate::cli::output::Output;
 use crate::cli::terminal::spinner;
+use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_fuse::control;
+use holdfast_proto::pb;
 use serde_json::json;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -64,9 +66,10 @@ fn remove(path: &Path, removed: &mut impl FnMut(u64)) -> io::Result<()> {
     if path.as_os_str().as_bytes().ends_with(b"/") && !fs::symlink_metadata(path.components().as_path())?.is_dir() {
         return Err(io::Error::from_raw_os_error(libc::ENOTDIR));
     }
+    let request = pb::RemoveTreeRequest { name: Bytes::copy_from_slice(name) };
     let mut was_there = false;
     loop {
-        let (count, is_done) = match control::remove(&dir, name) {
+        let pb::RemoveTreeReply { count, is_done } = match control::call(&dir, request.clone()) {
             // Somebody else has removed the rest.
             Err(error) if was_there && error.kind() == io::ErrorKind::NotFound => return Ok(()),
             step => step?,

@@ -15,6 +15,7 @@ use holdfast_daemon::printable::AsPrintable;
 use holdfast_daemon::{atomic_file, journal};
 use holdfast_fuse::control;
 use holdfast_proto::name::cookie;
+use holdfast_proto::pb;
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, RenameFlags, openat, renameat2};
 use nix::sys::stat::{Mode, mkdirat};
@@ -114,8 +115,7 @@ fn open_on_mount(dir: &Path) -> io::Result<File> {
 }
 
 fn is_in_snapshot(dir: &File) -> io::Result<bool> {
-    let report: serde_json::Value = serde_json::from_str(&control::ask(dir, control::IOCTL_INFO)?)?;
-    Ok(report["read_only"] == true)
+    Ok(control::call(dir, pb::InfoRequest {})?.read_only)
 }
 
 fn open_in(dir: &File, name: &str) -> Result<File, Errno> {
@@ -225,7 +225,7 @@ fn add(source: &File, snapshots: &File, label: &Label) -> io::Result<(String, u6
 
 /// A snapshot goes in one step. It is no error if another run has removed it.
 fn remove(snapshots: &File, name: &str) -> io::Result<()> {
-    match control::remove(snapshots, name.as_bytes()) {
+    match control::call(snapshots, pb::RemoveTreeRequest { name: name.to_owned().into() }) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed.map(drop),
     }

@@ -1,13 +1,13 @@
 //! `holdfast summary`: how many files are in a tree, how large they are, and where the largest parts are.
 
 use super::entry::{self, Entry};
-use super::files::{failed, is_passed_over};
+use super::files::{failed, is_passed_over, is_unserved};
 use crate::cli::terminal::spinner;
 use crate::cli::{print_json, print_line, size};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::control;
-use holdfast_proto::pb::TotalsReply;
+use holdfast_proto::pb::{InfoReply, InfoRequest, TotalsQuery, TotalsReply};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
@@ -164,15 +164,15 @@ pub fn total(
 ///
 /// # Errors
 /// The file cannot be opened, or is on another filesystem.
-pub fn info(path: &Path) -> io::Result<Value> {
+pub fn info(path: &Path) -> io::Result<InfoReply> {
     let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK | libc::O_NOFOLLOW).open(path)?;
-    Ok(serde_json::from_str(&control::ask(&file, control::IOCTL_INFO)?)?)
+    control::call(&file, InfoRequest {})
 }
 
 /// The bytes of a file that are in sources, by URL.
 fn imported(file: &Entry) -> Result<BTreeMap<String, u64>, ClientError> {
     match info(&file.short_path) {
-        Ok(mut said) => Ok(serde_json::from_value(said["imported_bytes"].take()).unwrap_or_default()),
+        Ok(info) => Ok(info.layout.unwrap_or_default().imported_bytes),
         // Somebody has removed it.
         Err(error) if is_passed_over(&error) => Ok(BTreeMap::new()),
         Err(error) => Err(failed(&file.path, &error)),
@@ -245,10 +245,10 @@ impl Search<'_> {
         }
         let dir =
             OpenOptions::new().read(true).custom_flags(libc::O_DIRECTORY | libc::O_NOFOLLOW).open(short_path).ok()?;
-        let has_none = |error: &io::Error| matches!(error.raw_os_error(), Some(libc::ENOTTY | libc::EOPNOTSUPP));
+        let has_none = |error: &io::Error| is_unserved(error) || error.raw_os_error() == Some(libc::EOPNOTSUPP);
         let (mut total, mut after) = (Part { path: path.to_owned(), ..Part::default() }, Vec::new());
         loop {
-            let part = control::totals(&dir, after);
+            let part = control::call(&dir, TotalsQuery { ino: 0, after });
             self.asks_totals.fetch_and(!part.as_ref().is_err_and(has_none), Relaxed);
             let TotalsReply { files, dirs, bytes, blocks, after: next, .. } =
                 part.ok().filter(|part| !part.is_unknown)?;

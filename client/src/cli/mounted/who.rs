@@ -5,10 +5,11 @@ use super::files::{failed, open_to_ask, unanswered};
 use crate::cli::output::Output;
 use crate::cli::owner::user_name;
 use comfy_table::{ContentArrangement, Table, presets};
-use holdfast_common::error::{ClientError, Context};
+use holdfast_common::error::ClientError;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::control;
-use serde_json::Value;
+use holdfast_proto::pb;
+use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -36,17 +37,51 @@ pub struct Args {
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let path = &args.path;
     let file = open_to_ask(path).map_err(|error| failed(path, &error))?;
-    let answer = control::ask(&file, control::IOCTL_WHO).map_err(|error| unanswered(path, &file, &error))?;
-    let mut report: Value = serde_json::from_str(&answer).context("cannot read the mount's answer")?;
-    for list in ["locks", "opens"] {
-        for entry in report[list].as_array_mut().into_iter().flatten() {
-            entry["user"] = entry["uid"].as_u64().and_then(|uid| user_name(uid as u32)).into();
-        }
-    }
+    let reply = control::call(&file, pb::WhoUsesRequest {}).map_err(|error| unanswered(path, &error))?;
+    let mut report = json!({
+        "locks": reply.locks.iter().map(lock_report).collect::<Value>(),
+        "opens": reply.opens.iter().map(open_report).collect::<Value>(),
+        "silent": reply.silent.iter().map(Some).map(client_report).collect::<Value>(),
+        "cut": reply.is_cut,
+    });
     let gap = gap(&report);
     report["complete"] = gap.is_none().into();
     args.output.result(&report, &as_text(&report));
     gap.map_or(Ok(ExitCode::SUCCESS), |gap| Err(ClientError::Failed(format!("the list may be incomplete: {gap}"))))
+}
+
+fn client_report(client: Option<&pb::UsingClient>) -> Value {
+    let client = client.cloned().unwrap_or_default();
+    json!({ "session": client.session, "host": client.host, "mountpoint": client.mountpoint })
+}
+
+fn process_report(client: Option<&pb::UsingClient>, process: Option<&pb::ProcessInfo>) -> Value {
+    let mut report = client_report(client);
+    report["pid"] = process.map(|process| process.pid).into();
+    report["program"] = process.map(|process| process.program.as_str()).into();
+    report["uid"] = process.map(|process| process.uid).into();
+    report["user"] = process.and_then(|process| user_name(process.uid)).into();
+    report
+}
+
+fn open_report(used: &pb::UsedOpen) -> Value {
+    let open = used.open.clone().unwrap_or_default();
+    let mut report = process_report(used.client.as_ref(), open.process.as_ref());
+    report["writes"] = open.writes.into();
+    report
+}
+
+fn lock_report(lock: &pb::UsedLock) -> Value {
+    let mut report = process_report(lock.client.as_ref(), lock.process.as_ref());
+    if lock.process.is_none() && lock.pid != 0 {
+        report["pid"] = lock.pid.into();
+    }
+    report["waits"] = lock.waits.into();
+    report["kind"] = if lock.kind() == pb::LockKind::Flock { "flock" } else { "fcntl" }.into();
+    report["exclusive"] = (lock.mode() == pb::LockMode::Exclusive).into();
+    report["first_byte"] = lock.first_byte.into();
+    report["last_byte"] = lock.last_byte.into();
+    report
 }
 
 fn items(list: &Value) -> &[Value] {

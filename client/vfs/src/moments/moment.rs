@@ -274,7 +274,7 @@ impl<M: MetaApi> Moment<M> {
         let names = self.ask(pb::ListXattrQuery { ino }).await?.names;
         let Some(name) = names.into_iter().nth(index as usize) else { return Ok(None) };
         let value = self.ask(pb::GetXattrQuery { ino, name: name.clone() }).await?.value;
-        Ok(Some(pb::PastXattr { name, value, is_complete: true }))
+        Ok(Some(pb::PastXattr { name, value }))
     }
 
     /// Where the first data of a `readable` file is, from an offset on.

@@ -7,26 +7,49 @@ use holdfast_common::error::ClientError;
 use holdfast_common::schedule::DIRECTORY;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::limits::CHUNK_BYTES;
+use holdfast_proto::name::{cookie, rank};
 use holdfast_proto::pb;
 
-/// So many fit into the answer to an ioctl.
-const PIECES_MAX: usize = 160;
 /// Bytes of a file that one question is about.
 const RANGE_BYTES: u64 = 64 * CHUNK_BYTES as u64;
 
 /// Snapshots inside a tree are no part of it.
-pub fn is_compared(entry: &pb::Digest) -> bool {
+pub(super) fn is_compared(entry: &pb::Digest) -> bool {
     !entry.is_snapshot && entry.name != DIRECTORY
 }
 
+/// The cookie after which a listing must start to have all names behind this one. Others may share its cookie. The
+/// empty name lies before all names.
+pub(super) fn cookie_before(name: &[u8]) -> u64 {
+    if name.is_empty() { 0 } else { cookie(name) - 1 }
+}
+
+/// Whether a listing has `name` later than `last`. The empty name lies before all names.
+pub(super) fn is_behind(name: &[u8], last: &[u8]) -> bool {
+    last.is_empty() || rank(name) > rank(last)
+}
+
 impl<M: MetaApi> Vfs<M> {
+    /// The next names of an open directory behind a name. Only the last page can be empty.
+    ///
     /// # Errors
-    /// EACCES, ENOTDIR.
-    pub async fn digests(&self, caller: Caller, ino: Ino, after: u64) -> Result<pb::DigestsReply, ClientError> {
+    /// EACCES.
+    pub(super) async fn digests(&self, caller: Caller, dir: Ino, behind: &[u8]) -> Result<pb::WalkReply, ClientError> {
         if caller.uid != 0 {
-            self.access(caller, ino, R_OK | X_OK).await?;
+            self.access(caller, dir, R_OK | X_OK).await?;
         }
-        Ok(self.meta.query(&caller.creds(), pb::DigestsQuery { ino: ino.get(), after }).await?.reply)
+        let mut ask = pb::DigestsQuery { ino: dir.get(), after: cookie_before(behind) };
+        loop {
+            let page = self.meta.query(&caller.creds(), ask).await?.reply;
+            let next = page.entries.last().filter(|_| !page.end).map(|last| cookie(&last.name));
+            let wanted = page.entries.into_iter().filter(|entry| is_compared(entry) && is_behind(&entry.name, behind));
+            let record = |digest| pb::WalkRecord { digest: Some(digest), ..Default::default() };
+            let records: Vec<_> = wanted.map(record).collect();
+            match next {
+                Some(after) if records.is_empty() => ask.after = after,
+                _ => return Ok(pb::WalkReply { records, end: next.is_none(), is_page: true }),
+            }
+        }
     }
 
     /// Which slices an open file shows from `from` on, and only that.
@@ -41,8 +64,6 @@ impl<M: MetaApi> Vfs<M> {
             ahead: 0,
         };
         let pb::ReadSlicesReply { slices, end, .. } = self.meta.query(&own_creds(), ask).await?.reply;
-        let start = |piece: &pb::Piece| u64::from(piece.chunk) * u64::from(CHUNK_BYTES) + u64::from(piece.chunk_offset);
-        let end = slices.get(PIECES_MAX).map_or(end, start);
         let bare = |pb::Piece { chunk, chunk_offset, len, slice_id, slice_offset, .. }| pb::Piece {
             chunk,
             chunk_offset,
@@ -51,10 +72,6 @@ impl<M: MetaApi> Vfs<M> {
             slice_offset,
             ..pb::Piece::default()
         };
-        Ok(pb::ReadSlicesReply {
-            slices: slices.into_iter().take(PIECES_MAX).map(bare).collect(),
-            end,
-            ..Default::default()
-        })
+        Ok(pb::ReadSlicesReply { slices: slices.into_iter().map(bare).collect(), end, ..Default::default() })
     }
 }

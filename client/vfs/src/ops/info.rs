@@ -1,58 +1,30 @@
-//! `holdfast info`: the slices of a file and their objects, as JSON. The kernel fetches the report in pieces, because
-//! an ioctl carries little.
+//! `holdfast info`, `compact` and `warmup` of one open file: its pieces and their objects, and its bytes in the caches.
 
 use crate::{Caller, Fh, Vfs};
 use holdfast_common::HasIno;
 use holdfast_common::error::ClientError;
-pub use holdfast_data::Aim;
-use holdfast_data::Near;
 use holdfast_meta::MetaApi;
-use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::{FsErrno, pb};
-use serde_json::json;
-use std::collections::BTreeMap;
-use std::sync::Arc;
 
-/// The report lists this many slices, and only counts the others.
-const SLICES_TOLD_MAX: usize = 1000;
-
-/// What is known of the slices of a file.
-#[derive(Default)]
-struct Slices {
-    count: usize,
-    /// The first ones.
-    told: Vec<pb::Piece>,
-    /// Bytes that are in sources, by URL.
-    imported: BTreeMap<String, u64>,
-}
+/// A layout lists this many pieces, and only counts the others. The file of a database has tens of thousands.
+const LISTED_PIECES_MAX: usize = 1000;
 
 impl<M: MetaApi> Vfs<M> {
-    /// The report about an open file. It is made at offset 0 and kept, so that its pieces fit together. That about a
-    /// directory only says whether it is part of a snapshot.
+    /// Describes an open file or directory.
     ///
     /// # Errors
     /// EBADF. EIO: the cluster does not answer.
-    pub async fn info(&self, caller: Caller, fh: Fh, offset: u64) -> Result<Arc<str>, ClientError> {
+    pub async fn info(&self, caller: Caller, fh: Fh) -> Result<pb::InfoReply, ClientError> {
         if let Ok(dir) = self.files.dir(fh) {
             let attr = self.attributes.fresh_attr(&caller, dir.ino).await?;
-            return Ok(json!({"ino": attr.ino, "read_only": attr.read_only}).to_string().into());
+            return Ok(pb::InfoReply { ino: attr.ino, read_only: attr.read_only, layout: None });
         }
         let handle = self.files.file(fh)?;
-        if offset > 0
-            && let Some(kept) = handle.info.lock().clone()
-        {
-            return Ok(kept);
-        }
         let attr = self.attributes.fresh_attr(&caller, handle.ino).await?;
         self.data.forget_slices(handle.ino);
-        let Slices { count, told, imported } = self.slices(&caller, &attr).await?;
-        let slices: Vec<_> = told.iter().map(|slice| self.slice_report(slice)).collect();
-        let mut report = report(&attr, count, &slices);
-        report["imported_bytes"] = json!(imported);
-        report["compacted_bytes"] = handle.file.compacted_bytes().into();
-        let report: Arc<str> = report.to_string().into();
-        *handle.info.lock() = Some(report.clone());
-        Ok(report)
+        let mut layout = self.layout(&caller, &attr).await?;
+        layout.compacted_bytes = handle.file.compacted_bytes();
+        Ok(pb::InfoReply { ino: attr.ino, read_only: attr.read_only, layout: Some(layout) })
     }
 
     /// Compacts the next place of an open file. Returns where to go on, if anything follows.
@@ -71,8 +43,10 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// EBADF. EIO: the cluster does not answer.
-    pub async fn near(&self, fh: Fh, from: u64, aim: Aim) -> Result<Near, ClientError> {
-        self.data.near(&self.files.file(fh)?.file, from, aim).await
+    pub async fn cached(&self, fh: Fh, request: pb::CachedRequest) -> Result<pb::CachedReply, ClientError> {
+        let aim = pb::CacheAim::try_from(request.aim).map_err(|_| FsErrno::Inval)?;
+        let near = self.data.near(&self.files.file(fh)?.file, request.from, aim.into()).await?;
+        Ok(pb::CachedReply { next: near.next, cached_bytes: near.near, bytes: near.total })
     }
 
     /// Frees some objects that files share, and of which little is left. Returns whether there may be more.
@@ -86,9 +60,14 @@ impl<M: MetaApi> Vfs<M> {
         self.data.compact_volume().await
     }
 
-    /// Counts the slices of the file, and returns the first ones. The file of a database has tens of thousands.
-    async fn slices(&self, caller: &Caller, attr: &pb::Attr) -> Result<Slices, ClientError> {
-        let (mut found, mut from) = (Slices::default(), 0);
+    async fn layout(&self, caller: &Caller, attr: &pb::Attr) -> Result<pb::FileLayout, ClientError> {
+        let mut layout = pb::FileLayout {
+            size: attr.size,
+            nlink: attr.nlink,
+            data_version: attr.data_version,
+            ..Default::default()
+        };
+        let mut from = 0;
         while from < attr.size {
             let ask = pb::ReadSlicesQuery { ino: attr.ino, from, to: attr.size, ..Default::default() };
             let reply = self.meta.query(&caller.creds(), ask).await?.reply;
@@ -97,53 +76,31 @@ impl<M: MetaApi> Vfs<M> {
             }
             from = reply.end;
             self.data.reach_sources(attr.ino(), &reply.slices).await?;
-            for (origin, len) in reply.slices.iter().filter_map(|slice| Some((slice.origin.as_ref()?, slice.len))) {
-                *found.imported.entry(self.source_of(origin)).or_default() += u64::from(len);
+            for piece in reply.slices {
+                layout.piece_count += 1;
+                if let Some(origin) = &piece.origin {
+                    *layout.imported_bytes.entry(self.source_of(origin)).or_default() += u64::from(piece.len);
+                }
+                if layout.pieces.len() < LISTED_PIECES_MAX {
+                    layout.pieces.push(self.layout_of_piece(piece));
+                }
             }
-            found.count += reply.slices.len();
-            found.told.extend(reply.slices.into_iter().take(SLICES_TOLD_MAX.saturating_sub(found.told.len())));
         }
-        Ok(found)
+        Ok(layout)
     }
 
     fn source_of(&self, origin: &pb::Origin) -> String {
         self.data.source_url(origin.source).unwrap_or_else(|| format!("unknown source {:016x}", origin.source))
     }
 
-    fn slice_report(&self, slice: &pb::Piece) -> serde_json::Value {
-        let Some(origin) = &slice.origin else { return slice_report(slice, &self.data.object_keys(slice)) };
-        let mut report = slice_report(slice, &[]);
-        report["imported"] = json!({
-            "source": self.source_of(origin),
-            "key": String::from_utf8_lossy(&origin.key),
-            "version": origin.version,
-            "offset": origin.offset + u64::from(slice.slice_offset),
-        });
-        report
+    fn layout_of_piece(&self, piece: pb::Piece) -> pb::PieceLayout {
+        let mut layout = pb::PieceLayout::default();
+        match &piece.origin {
+            Some(origin) => layout.source_url = self.source_of(origin),
+            None => layout.objects = self.data.object_keys(&piece),
+        }
+        // The caller may have the file open for writing alone, so it gets no inline data and no checksums.
+        layout.piece = Some(pb::Piece { data: Default::default(), block_crc32c: Vec::new(), ..piece });
+        layout
     }
-}
-
-fn report(attr: &pb::Attr, slice_count: usize, slices: &[serde_json::Value]) -> serde_json::Value {
-    json!({
-        "ino": attr.ino,
-        "size": attr.size,
-        "nlink": attr.nlink,
-        "data_version": attr.data_version,
-        "chunks": attr.size.div_ceil(u64::from(CHUNK_BYTES)),
-        "slice_count": slice_count,
-        "slices": slices,
-    })
-}
-
-fn slice_report(slice: &pb::Piece, objects: &[String]) -> serde_json::Value {
-    json!({
-        "chunk": slice.chunk,
-        "chunk_offset": slice.chunk_offset,
-        "len": slice.len,
-        "slice_id": slice.slice_id,
-        "slice_offset": slice.slice_offset,
-        "slice_len": slice.slice_len,
-        "objects": objects,
-        "inline": slice.is_inline(),
-    })
 }

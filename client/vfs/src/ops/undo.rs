@@ -98,7 +98,7 @@ impl<M: MetaApi> Vfs<M> {
         self.tree_walks.begin(fh, |records| async move {
             let moment = &*moment;
             let may_enter = |dir: pb::Attr| async move { moment.may_read(&dir, None).await };
-            list_digests(walk, records, may_enter, |digest, dir| moment.issue_ticket(digest, dir)).await
+            list_digests(walk, b"", records, may_enter, |digest, dir| moment.issue_ticket(digest, dir)).await
         })
     }
 

@@ -7,15 +7,17 @@
 //! itself. It leaves larger files, symbolic links and everything that fails to the command, which opens them as any
 //! program does.
 //!
-//! The command lists directories through the kernel in these cases:
+//! The mount does not walk in these cases. `diff` then gets one directory at a time, and `warmup` lists directories
+//! through the kernel:
 //!
-//! - The mount is too old to know walks, or runs eight walks already.
+//! - The mount runs eight walks already.
 //! - The caller is root without `CAP_DAC_OVERRIDE` and `CAP_DAC_READ_SEARCH`, or the mount cannot see it in `/proc`.
 //! - For `warmup`, a mount point or another of its paths lies below the directory.
-//! - The walk has failed, or a new server has taken the mount over. `diff` goes on behind its last name, and `warmup`
-//!   repeats its pass.
+//!
+//! A walk ends early if it fails, or if a new server takes the mount over. `diff` then begins another one behind its
+//! last name, and `warmup` repeats its pass.
 
-use super::compare::is_compared;
+use super::compare::{cookie_before, is_behind, is_compared};
 use crate::permissions::privileges::{DAC_OVERRIDE, DAC_READ_SEARCH};
 use crate::permissions::{R_OK, X_OK};
 use crate::process::{self, Status};
@@ -38,13 +40,6 @@ const WARMED_FILES_MAX: usize = 128;
 /// It also leaves a directory with a longer path to the command, so that each path fits into a reply.
 const PATH_BYTES_MAX: usize = 2048;
 
-/// What a walk is for.
-#[derive(Clone, Copy, Debug)]
-pub enum Purpose {
-    Compare,
-    Warm { aim: Aim, files_max: usize },
-}
-
 /// A root that /proc does not show with a capability to read all files.
 fn is_weak_root(caller: &Caller) -> bool {
     let status = || process::has_own_proc().then(|| Status::read(caller.pid).ok()).flatten();
@@ -52,32 +47,60 @@ fn is_weak_root(caller: &Caller) -> bool {
 }
 
 impl<M: MetaApi> Vfs<M> {
-    /// Begins a walk below an open directory.
+    /// Begins a walk over the digests below an open directory. If the mount cannot walk for this caller now, the reply
+    /// is a page of the directory's own names.
+    ///
+    /// # Errors
+    /// EBADF, EACCES.
+    pub async fn begin_diff_walk(
+        self: &Arc<Self>,
+        caller: Caller,
+        fh: Fh,
+        request: pb::DiffWalkRequest,
+    ) -> Result<pb::WalkReply, ClientError> {
+        let top = self.files.dir(fh)?.ino;
+        if !request.wants_page && self.check_walker(caller, top).await.is_ok() {
+            let behind = request.behind.clone();
+            let walk = Walk::new(self.meta.clone(), caller.creds(), top.get(), ListingDetail::Digests);
+            let walk = walk.after(cookie_before(&behind));
+            let vfs = self.clone();
+            let begun = self.tree_walks.begin(fh, |records| async move {
+                let may_enter = |dir| vfs.may_use(&caller, Some(dir), R_OK | X_OK);
+                list_digests(walk, &behind, records, may_enter, |_, _| {}).await
+            });
+            if begun.is_ok() {
+                return Ok(pb::WalkReply::default());
+            }
+        }
+        self.digests(caller, top, &request.behind).await
+    }
+
+    /// Begins a walk that does the small files below an open directory.
     ///
     /// # Errors
     /// EBADF, EACCES, EBUSY. EPERM: only the kernel can tell what this caller may read.
-    pub async fn begin_walk(self: &Arc<Self>, caller: Caller, fh: Fh, purpose: Purpose) -> Result<(), ClientError> {
+    pub async fn begin_warmup_walk(
+        self: &Arc<Self>,
+        caller: Caller,
+        fh: Fh,
+        request: pb::WarmupWalkRequest,
+    ) -> Result<(), ClientError> {
+        let aim = pb::CacheAim::try_from(request.aim).map_err(|_| FsErrno::Inval)?;
         let top = self.files.dir(fh)?.ino;
+        self.check_walker(caller, top).await?;
+        let walk = Walk::new(self.meta.clone(), caller.creds(), top.get(), ListingDetail::Pieces);
+        let warmup = Warmup { vfs: self.clone(), caller, aim: aim.into() };
+        let files_max = request.files_max as usize;
+        self.tree_walks.begin(fh, |records| async move { warmup.run(walk, files_max, records).await })
+    }
+
+    /// # Errors
+    /// EACCES: the caller may not list the top. EPERM: only the kernel can tell what this caller may read.
+    async fn check_walker(&self, caller: Caller, top: Ino) -> Result<(), ClientError> {
         if is_weak_root(&caller) || self.permissions.cannot_see(&caller) {
             return Err(FsErrno::Perm.into());
         }
-        self.access(caller, top, R_OK | X_OK).await?;
-        let walk = |detail| Walk::new(self.meta.clone(), caller.creds(), top.get(), detail);
-        let vfs = self.clone();
-        match purpose {
-            Purpose::Compare => {
-                let walk = walk(ListingDetail::Digests);
-                self.tree_walks.begin(fh, |records| async move {
-                    let may_enter = |dir| vfs.may_use(&caller, Some(dir), R_OK | X_OK);
-                    list_digests(walk, records, may_enter, |_, _| {}).await
-                })
-            }
-            Purpose::Warm { aim, files_max } => {
-                let walk = walk(ListingDetail::Pieces);
-                let warmup = Warmup { vfs, caller, aim };
-                self.tree_walks.begin(fh, |records| async move { warmup.run(walk, files_max, records).await })
-            }
-        }
+        self.access(caller, top, R_OK | X_OK).await
     }
 
     /// The records that follow those that the command has received.
@@ -99,9 +122,11 @@ impl<M: MetaApi> Vfs<M> {
     }
 }
 
-/// Sends the digest of each name. `complete` may add to a digest, and gets the directory of its name.
+/// Sends the digest of each name, except for those of the top up to `behind`. `complete` may add to a digest, and gets
+/// the directory of its name.
 pub(super) async fn list_digests<M: MetaApi, F: Future<Output = Result<bool, ClientError>>>(
     mut walk: Walk<M>,
+    behind: &[u8],
     records: Records,
     may_enter: impl Fn(pb::Attr) -> F,
     complete: impl Fn(&mut pb::Digest, u64),
@@ -117,10 +142,10 @@ pub(super) async fn list_digests<M: MetaApi, F: Future<Output = Result<bool, Cli
                 continue;
             }
         };
-        // A cluster of version 0.8 sends none.
+        // The holder of a token gets none.
         let mut digest = pb::Digest { name: entry.name, ..entry.digest.ok_or(FsErrno::NoData)? };
         complete(&mut digest, walk.way().next_back().unwrap_or_default());
-        if !is_compared(&digest) {
+        if !is_compared(&digest) || (open_count == 1 && !is_behind(&digest.name, behind)) {
             continue;
         }
         let is_dir = digest.kind() == FileKind::Directory;

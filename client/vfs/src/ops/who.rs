@@ -1,18 +1,14 @@
-//! `holdfast who`: the locks and opens of a file on all clients, as JSON. The kernel fetches the report in pieces.
+//! `holdfast who`: the locks and opens of a file on all clients.
 
 use crate::permissions::R_OK;
 use crate::process::tree;
 use crate::{Caller, Fh, Vfs};
 use holdfast_common::error::ClientError;
-use holdfast_common::lru::Lru;
 use holdfast_common::{Ino, random};
 use holdfast_meta::MetaApi;
 use holdfast_proto::features::Feature;
 use holdfast_proto::limits::LOCK_LAST_BYTE;
 use holdfast_proto::{FsErrno, pb};
-use parking_lot::Mutex;
-use serde_json::{Value, json};
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -21,21 +17,12 @@ const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 /// Each new leader begins again. An outage does not count.
 const INQUIRY_MAX: Duration = Duration::from_secs(60);
-const REPORTS_MAX: usize = 8;
-
-/// The last reports, by the handle that has asked.
-pub(crate) type Reports = Mutex<Lru<Fh, Arc<str>, REPORTS_MAX>>;
 
 impl<M: MetaApi> Vfs<M> {
-    /// The report is made at offset 0 and kept, so that its pieces fit together.
-    ///
     /// # Errors
     /// EACCES: the caller may not read the file. EBUSY: too many are asking. EOPNOTSUPP: the cluster is too old, or
     /// this mount shows a past moment.
-    pub async fn who(&self, caller: Caller, ino: Ino, fh: Fh, offset: u64) -> Result<Arc<str>, ClientError> {
-        if offset > 0 {
-            return Ok(self.who_reports.lock().get(&fh).cloned().ok_or(FsErrno::Busy)?);
-        }
+    pub async fn who(&self, caller: Caller, ino: Ino, fh: Fh) -> Result<pb::WhoUsesReply, ClientError> {
         if self.meta.is_frozen() || !Feature::UserQueries.is_at(self.meta.level()) {
             return Err(FsErrno::OpNotSupp.into());
         }
@@ -46,9 +33,7 @@ impl<M: MetaApi> Vfs<M> {
         let asker = Some(pb::WhoAsker { handle: fh.0, pid: tree::process_of(caller.pid) });
         let ask = pb::WhoQuery { ino: ino.get(), inquiry: random::number(), asker };
         let clients = self.outages().timeout(INQUIRY_MAX, self.inquire(caller, ask)).await.ok_or(FsErrno::Busy)??;
-        let report: Arc<str> = report(&clients).to_string().into();
-        self.who_reports.lock().insert(fh, report.clone());
-        Ok(report)
+        Ok(report(clients))
     }
 
     /// Repeats the query until the leader has the answers of all clients.
@@ -64,55 +49,41 @@ impl<M: MetaApi> Vfs<M> {
     }
 }
 
-fn report(clients: &[pb::WhoClient]) -> Value {
-    let uses = || clients.iter().filter_map(|client| Some((client, client.file_use.as_ref()?)));
-    let locks = uses().flat_map(|(client, file_use)| file_use.locks.iter().map(|used| lock(client, used)));
-    let opens = uses().flat_map(|(client, file_use)| file_use.opens.iter().map(|used| open(client, used)));
-    let silent = clients.iter().filter(|client| !client.has_answered).map(machine);
-    json!({
-        "locks": locks.collect::<Vec<_>>(),
-        "opens": opens.collect::<Vec<_>>(),
-        "silent": silent.collect::<Vec<_>>(),
-        "cut": uses().any(|(_, file_use)| file_use.is_cut),
-    })
+fn report(clients: Vec<pb::WhoClient>) -> pb::WhoUsesReply {
+    let mut reply = pb::WhoUsesReply::default();
+    for answer in clients {
+        let is_shown = !answer.is_hidden;
+        let client = pb::UsingClient {
+            session: answer.session,
+            host: is_shown.then_some(answer.host),
+            mountpoint: is_shown.then_some(answer.mountpoint),
+        };
+        let pb::FileUse { locks, opens, is_cut, .. } = answer.file_use.unwrap_or_default();
+        let used_open = |open| pb::UsedOpen { client: Some(client.clone()), open: Some(open) };
+        reply.locks.extend(locks.into_iter().map(|lock| used_lock(client.clone(), lock)));
+        reply.opens.extend(opens.into_iter().map(used_open));
+        reply.is_cut |= is_cut;
+        if !answer.has_answered {
+            reply.silent.push(client);
+        }
+    }
+    reply
 }
 
-fn machine(client: &pb::WhoClient) -> Value {
-    let shown = Some(client).filter(|client| !client.is_hidden);
-    json!({
-        "session": client.session,
-        "host": shown.map(|client| &client.host),
-        "mountpoint": shown.map(|client| &client.mountpoint),
-    })
-}
-
-fn user(client: &pb::WhoClient, process: Option<&pb::ProcessInfo>) -> Value {
-    let mut user = machine(client);
-    user["pid"] = process.map(|process| process.pid).into();
-    user["program"] = process.map(|process| process.program.as_str()).into();
-    user["uid"] = process.map(|process| process.uid).into();
-    user
-}
-
-fn open(client: &pb::WhoClient, used: &pb::OpenUse) -> Value {
-    let mut shown = user(client, used.process.as_ref());
-    shown["writes"] = used.writes.into();
-    shown
-}
-
-fn lock(client: &pb::WhoClient, used: &pb::LockUse) -> Value {
+/// Leaves out the owner of the lock, which only mounts need to know.
+fn used_lock(client: pb::UsingClient, used: pb::LockUse) -> pb::UsedLock {
     let lock = used.lock.unwrap_or_default();
     let range = lock.range.unwrap_or_default();
-    let mut shown = user(client, used.process.as_ref());
-    if used.process.is_none() && lock.pid != 0 {
-        shown["pid"] = lock.pid.into();
+    pb::UsedLock {
+        client: Some(client),
+        process: used.process,
+        pid: lock.pid,
+        waits: used.waits,
+        kind: lock.kind,
+        mode: lock.mode,
+        first_byte: range.first,
+        last_byte: Some(range.last).filter(|last| *last != LOCK_LAST_BYTE),
     }
-    shown["waits"] = used.waits.into();
-    shown["kind"] = if lock.kind() == pb::LockKind::Flock { "flock" } else { "fcntl" }.into();
-    shown["exclusive"] = (lock.mode() == pb::LockMode::Exclusive).into();
-    shown["first_byte"] = range.first.into();
-    shown["last_byte"] = Some(range.last).filter(|last| *last != LOCK_LAST_BYTE).into();
-    shown
 }
 
 #[cfg(test)]
@@ -125,7 +96,7 @@ mod tests {
     async fn an_inquiry_does_not_count_an_outage() {
         let meta = FakeMeta::new(|_| say(&pb::WhoHasReply::default()));
         let vfs = vfs(&meta, VfsOptions::default());
-        let mut report = std::pin::pin!(vfs.who(Caller::ROOT, Ino::new(7), Fh(1), 0));
+        let mut report = std::pin::pin!(vfs.who(Caller::ROOT, Ino::new(7), Fh(1)));
 
         *meta.longest_wait.lock() = Duration::from_secs(1);
         assert!(tokio::time::timeout(2 * INQUIRY_MAX, &mut report).await.is_err(), "the inquiry has failed");

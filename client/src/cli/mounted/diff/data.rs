@@ -3,7 +3,7 @@
 use crate::cli::mounted::files::next_data;
 use holdfast_fuse::control;
 use holdfast_proto::limits::CHUNK_BYTES;
-use holdfast_proto::pb::Piece;
+use holdfast_proto::pb::{Piece, PiecesRequest};
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use std::collections::VecDeque;
 use std::fs::File;
@@ -30,7 +30,7 @@ impl Pieces {
     /// What the file shows at an offset, and where that ends. Offsets ascend.
     fn at(&mut self, offset: u64) -> io::Result<(Shown, u64)> {
         if offset >= self.end {
-            let reply = control::pieces(&self.file, offset)?;
+            let reply = control::call(&self.file, PiecesRequest { from: offset })?;
             // A file that has become shorter ends with a hole.
             (self.known, self.end) = (reply.slices.into(), if reply.end > offset { reply.end } else { u64::MAX });
             if self.known.is_empty() {

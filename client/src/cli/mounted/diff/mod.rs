@@ -11,7 +11,7 @@ use crate::cli::names as shown;
 use holdfast_common::error::{ClientError, Failed};
 use holdfast_daemon::printable::{AsPrintable, inert};
 use holdfast_fuse::control;
-use holdfast_proto::pb::{Digest, FileKind};
+use holdfast_proto::pb::{DiffWalkRequest, Digest, FileKind};
 use names::{Names, open_in};
 use nix::fcntl::OFlag;
 use pairs::{Pair, Pairs};
@@ -149,7 +149,7 @@ fn open_top(path: &Path) -> Result<(Arc<File>, u64), ClientError> {
         let dir = File::options().read(true).custom_flags(libc::O_DIRECTORY).open(path)?;
         let device = dir.metadata()?.dev();
         // It fails unless this is a mount that lets the caller compare.
-        control::digests(&dir, u64::MAX)?;
+        control::call(&dir, DiffWalkRequest { wants_page: true, ..Default::default() })?;
         Ok((Arc::new(dir), device))
     };
     open().map_err(|error: io::Error| failed(path, &error))

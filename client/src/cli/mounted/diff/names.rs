@@ -1,14 +1,14 @@
-//! The names of one tree with their digests: depth first, and each directory in the order of listings. The mount
-//! walks the tree if it can. Otherwise this file lists one directory after the other, from the last name on.
+//! The names of one tree with their digests: depth first, and each directory in the order of listings.
+//!
+//! The mount walks the tree. If a walk ends early, the next one begins behind the last name, in the innermost
+//! directory first. A mount that cannot walk for this caller gives one page of a directory at a time. The command then
+//! opens each subdirectory, so the kernel checks the permissions.
 
+use bytes::Bytes;
 use holdfast_fuse::control;
-use holdfast_proto::name::cookie;
-use holdfast_proto::pb::{Digest, FileKind, WalkRecord};
-use holdfast_vfs::ops::compare::is_compared;
-use holdfast_vfs::ops::walk::Purpose;
+use holdfast_proto::pb::{DiffWalkRequest, Digest, FileKind, WalkRecord};
 use nix::fcntl::{OFlag, openat};
 use nix::sys::stat::Mode;
-use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
 use std::sync::Arc;
@@ -27,75 +27,82 @@ impl From<WalkRecord> for Name {
     }
 }
 
-/// The place of a name in a listing.
-pub fn rank(name: &[u8]) -> (u64, &[u8]) {
-    (cookie(name), name)
-}
-
 /// Follows no symbolic link.
 pub fn open_in(dir: &File, name: &[u8], flags: OFlag) -> io::Result<File> {
     let flags = flags | OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
     Ok(openat(dir, name, flags, Mode::empty())?.into())
 }
 
+fn open_dir_in(dir: &File, name: &[u8]) -> io::Result<Arc<File>> {
+    open_in(dir, name, OFlag::O_DIRECTORY).map(Arc::new)
+}
+
 pub struct Names {
-    top: Arc<File>,
-    /// None: `open` has the directories that are being listed.
-    walk: Option<control::Walk>,
-    /// The last name of the walk, behind those of its directories.
-    way: Vec<Vec<u8>>,
-    /// That name is a directory whose entries come next.
+    /// The directories that are not done, from the top down. Each lies in the one before it.
+    open: Vec<Directory>,
+    /// A walk has failed before its first record, so another one would make no progress either.
+    wants_pages: bool,
+}
+
+enum Directory {
+    /// Its walk will begin behind this name. An empty name is the start.
+    Waiting {
+        dir: io::Result<Arc<File>>,
+        behind: Bytes,
+    },
+    Walked(Walked),
+}
+
+struct Walked {
+    dir: Arc<File>,
+    walk: control::Walk,
+    /// The path from `dir` to the last name.
+    way: Vec<Bytes>,
+    /// That path is a directory whose entries come next.
     is_entering: bool,
-    open: Vec<Listing>,
+}
+
+impl Directory {
+    fn begin(self, wants_page: bool) -> io::Result<Walked> {
+        let (dir, behind) = match self {
+            Directory::Walked(walked) => return Ok(walked),
+            Directory::Waiting { dir, behind } => (dir?, behind),
+        };
+        let walk = control::Walk::begin(dir.clone(), DiffWalkRequest { behind: behind.clone(), wants_page })?;
+        let is_entering = behind.is_empty();
+        let way = if is_entering { Vec::new() } else { vec![behind] };
+        Ok(Walked { dir, walk, way, is_entering })
+    }
 }
 
 impl Names {
     pub fn below(top: Arc<File>) -> Names {
-        let walk = control::Walk::begin(top.clone(), Purpose::Compare).ok();
-        let mut names = Names { top, walk, way: Vec::new(), is_entering: true, open: Vec::new() };
-        if names.walk.is_none() {
-            names.open_way();
+        Names { open: vec![Directory::Waiting { dir: Ok(top), behind: Bytes::new() }], wants_pages: false }
+    }
+
+    /// Notes how far a walk has come, and returns it to the open directories.
+    fn advance(&mut self, mut walked: Walked, record: &WalkRecord) {
+        walked.way.truncate(record.depth as usize);
+        walked.way.extend(record.digest.as_ref().map(|digest| digest.name.clone()));
+        let subdir = record.digest.as_ref().filter(|digest| digest.kind() == FileKind::Directory);
+        let is_page = walked.walk.is_page();
+        walked.is_entering = subdir.is_some() && !is_page;
+        let unentered = subdir.filter(|_| is_page).map(|subdir| open_dir_in(&walked.dir, &subdir.name));
+        self.open.push(Directory::Walked(walked));
+        self.open.extend(unentered.map(|dir| Directory::Waiting { dir, behind: Bytes::new() }));
+    }
+
+    /// Replaces a walk that has ended early by one for each directory on the way to its last name.
+    fn resume(&mut self, walked: Walked) {
+        self.wants_pages |= walked.walk.received_count() == 0;
+        let mut dir = Ok(walked.dir);
+        for name in walked.way {
+            let Ok(above) = dir else { return self.open.push(Directory::Waiting { dir, behind: name }) };
+            dir = open_dir_in(&above, &name);
+            self.open.push(Directory::Waiting { dir: Ok(above), behind: name });
         }
-        names
-    }
-
-    /// Goes on behind the last name of the mount's walk.
-    fn open_way(&mut self) {
-        let way = std::mem::take(&mut self.way);
-        let mut dir = Ok(self.top.clone());
-        for name in way {
-            let Ok(above) = dir else { return self.open.push(Listing::new(dir, None)) };
-            dir = open_in(&above, &name, OFlag::O_DIRECTORY).map(Arc::new);
-            self.open.push(Listing::new(Ok(above), Some(name)));
-        }
-        self.open.extend(self.is_entering.then(|| Listing::new(dir, None)));
-    }
-
-    fn next_of_mount(&mut self) -> io::Result<Option<Name>> {
-        let Some(record) = self.walk.as_mut().map(control::Walk::next_record).transpose()?.flatten() else {
-            return Ok(None);
-        };
-        self.way.truncate(record.depth as usize);
-        self.way.extend(record.digest.as_ref().map(|digest| digest.name.to_vec()));
-        self.is_entering = record.digest.as_ref().is_some_and(is_dir);
-        Ok(Some(record.into()))
-    }
-
-    fn next_listed(&mut self) -> Option<Name> {
-        loop {
-            let mut listing = self.open.pop()?;
-            let depth = self.open.len();
-            let dir = match listing.dir {
-                Ok(ref dir) => dir.clone(),
-                Err(error) => return Some(Name { depth, digest: Err(error) }),
-            };
-            let Some(digest) = listing.next(&dir).transpose() else { continue };
-            if let Ok(digest) = &digest {
-                let below = is_dir(digest).then(|| open_in(&dir, &digest.name, OFlag::O_DIRECTORY).map(Arc::new));
-                self.open.push(listing);
-                self.open.extend(below.map(|below| Listing::new(below, None)));
-            }
-            return Some(Name { depth, digest });
+        if walked.is_entering {
+            self.open.push(Directory::Waiting { dir, behind: Bytes::new() });
         }
     }
 }
@@ -104,46 +111,22 @@ impl Iterator for Names {
     type Item = Name;
 
     fn next(&mut self) -> Option<Name> {
-        match self.next_of_mount() {
-            Ok(name) if self.walk.is_some() => return name,
-            Ok(_) => {}
-            Err(_) => {
-                self.walk = None;
-                self.open_way();
+        loop {
+            let innermost = self.open.pop()?;
+            let depth = self.open.len();
+            let mut walked = match innermost.begin(self.wants_pages) {
+                Ok(walked) => walked,
+                Err(error) => return Some(Name { depth, digest: Err(error) }),
+            };
+            match walked.walk.next_record() {
+                Ok(Some(record)) => {
+                    self.advance(walked, &record);
+                    let name = Name::from(record);
+                    return Some(Name { depth: depth + name.depth, ..name });
+                }
+                Ok(None) => {}
+                Err(_) => self.resume(walked),
             }
         }
-        self.next_listed()
-    }
-}
-
-fn is_dir(digest: &Digest) -> bool {
-    digest.kind() == FileKind::Directory
-}
-
-/// A directory that is being listed.
-struct Listing {
-    dir: io::Result<Arc<File>>,
-    /// The names up to this one are done.
-    behind: Option<Vec<u8>>,
-    page: VecDeque<Digest>,
-    /// None: there is no further page.
-    after: Option<u64>,
-}
-
-impl Listing {
-    fn new(dir: io::Result<Arc<File>>, behind: Option<Vec<u8>>) -> Listing {
-        // Several names may have one cookie.
-        let after = behind.as_ref().map_or(0, |name| cookie(name) - 1);
-        Listing { dir, behind, page: VecDeque::new(), after: Some(after) }
-    }
-
-    fn next(&mut self, dir: &File) -> io::Result<Option<Digest>> {
-        while let Some(after) = self.after.filter(|_| self.page.is_empty()) {
-            let page = control::digests(dir, after)?;
-            self.after = page.entries.last().map(|last| cookie(&last.name)).filter(|_| !page.end);
-            let is_new = |entry: &Digest| self.behind.as_ref().is_none_or(|behind| rank(&entry.name) > rank(behind));
-            self.page.extend(page.entries.into_iter().filter(is_compared).filter(is_new));
-        }
-        Ok(self.page.pop_front())
     }
 }

@@ -1,6 +1,7 @@
 //! Merges the names of two trees, which come in the same order.
 
-use super::names::{Name, rank};
+use super::names::Name;
+use holdfast_proto::name::rank;
 use holdfast_proto::pb::Digest;
 use std::cmp::Reverse;
 use std::ffi::OsStr;

@@ -144,7 +144,6 @@ impl Run<'_> {
         let path = &self.args.path;
         self.show("reading the backups, or waiting for another undo on this mount", false);
         let past = Past::open(&self.source, self.report.time).map_err(|error| match error.raw_os_error() {
-            Some(libc::ENOTTY) => refused(path, "not on a holdfast mount, or on one that needs `holdfast remount`"),
             Some(libc::ENOENT) => refused(path, "its directory did not exist at that time: name the path that it had"),
             Some(libc::EACCES) => failed(path, &past::unreadable()),
             Some(libc::EROFS) => refused(path, "this mount shows a past moment: use one of the present"),

@@ -60,7 +60,7 @@ impl Past {
         let (dir, below) = open_topmost(path)?;
         let open = pb::PastOpen { at, path: Bytes::copy_from_slice(below.as_os_str().as_bytes()) };
         let request = pb::PastRequest { ask: Some(Ask::Open(open)), ..Default::default() };
-        let opened = patiently(|| control::past(&dir, &request))?.opened.unwrap_or_default();
+        let opened = patiently(|| control::call(&dir, request.clone()))?.opened.unwrap_or_default();
         if !opened.refusal.is_empty() {
             return Err(io::Error::other(opened.refusal));
         }
@@ -81,7 +81,7 @@ impl Past {
     }
 
     fn ask(&self, through: &File, file: Option<pb::PastFile>, ask: Ask) -> io::Result<pb::PastReply> {
-        self.noting_loss(control::past(through, &pb::PastRequest { moment: self.opened.moment, file, ask: Some(ask) }))
+        self.noting_loss(control::call(through, pb::PastRequest { moment: self.opened.moment, file, ask: Some(ask) }))
     }
 
     /// The names below a directory. They end early after a `failure`, and must not count then.
@@ -104,16 +104,11 @@ impl Past {
     pub fn xattrs(&self, of: &Digest) -> io::Result<BTreeMap<Vec<u8>, Vec<u8>>> {
         let mut all = BTreeMap::new();
         let mut index = 0;
-        let mut value = Vec::new();
-        loop {
-            let ask = Ask::Xattr(pb::PastXattrAsk { index, offset: value.len() as u32 });
-            let Some(part) = self.ask(&self.dir, file_of(of), ask)?.xattr else { return Ok(all) };
-            value.extend_from_slice(&part.value);
-            if part.is_complete {
-                all.insert(part.name.to_vec(), std::mem::take(&mut value));
-                index += 1;
-            }
+        while let Some(xattr) = self.ask(&self.dir, file_of(of), Ask::Xattr(pb::PastXattrAsk { index }))?.xattr {
+            all.insert(xattr.name.to_vec(), xattr.value.to_vec());
+            index += 1;
         }
+        Ok(all)
     }
 
     /// Fills a new file of the right size. `advance` hears how many further bytes are done.

@@ -18,7 +18,7 @@ const OPERATION_BYTES: usize = 128;
 
 /// The caller's removals below a directory. With a name: those of that name in the directory, and below the last one.
 pub fn search(dir: &Arc<File>, name: &[u8]) -> io::Result<Found> {
-    let mut walk = control::Walk::begin_in_trash(dir.clone(), name)?;
+    let mut walk = control::Walk::begin(dir.clone(), pb::TrashWalkRequest { name: Bytes::copy_from_slice(name) })?;
     let mut found = Found::default();
     while let Some(record) = walk.next_record()? {
         found.skipped.extend(record.skipped.map(|skipped| *skipped));
@@ -51,14 +51,14 @@ pub fn run(found: &Found, plan: &Plan, target: &Target<'_>, tally: &mut Tally) -
         let mut bytes = OPERATION_BYTES;
         let fits = |entry: &pb::Returning| {
             bytes += ENTRY_BYTES + entry.new_name.len();
-            bytes <= control::MESSAGE_BYTES_MAX
+            bytes <= control::REQUEST_BYTES_MAX
         };
         let entries = steps.iter().take(count_max).map(|step| entry(&found.removals[step.at], step, target));
         let entries: Vec<_> = entries.take_while(fits).collect();
         let count = entries.len();
         let op = pb::UntrashOp { entries, left: left.clone(), left_for: target.ino, ..Default::default() };
         let source = target.top.filter(|_| is_top(&steps[0])).map(|(source, _)| source);
-        let errnos = match control::untrash(target.dir, source, &op) {
+        let errnos = match control::call_with_source(target.dir, source, op) {
             Ok(reply) if reply.errnos.is_empty() => return Err(io::Error::other("the mount has done nothing")),
             Ok(reply) => {
                 left.clear();

@@ -141,7 +141,7 @@ impl Renames {
     /// Gives a file one more name. If all its names were removed, the file leaves the trash.
     fn relink(&mut self, ino: u64, dir: &File, name: &OsStr) -> io::Result<()> {
         let mut op = pb::RelinkOp { ino, new_name: Bytes::copy_from_slice(name.as_bytes()), ..Default::default() };
-        let outcome = control::relink(dir, &op);
+        let outcome = control::call(dir, op.clone()).map(drop);
         if !outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::CrossesDevices) {
             return outcome;
         }
@@ -152,7 +152,7 @@ impl Renames {
         let Some((hour, entry)) = entries.remove(&ino) else { return outcome };
         op.hour = hour;
         op.entry = Bytes::copy_from_slice(entry.as_bytes());
-        control::relink(dir, &op)
+        control::call(dir, op).map(drop)
     }
 }
 

@@ -9,10 +9,9 @@ use crate::cli::{print_json, print_line, size};
 use holdfast_blocks::buffer::AlignedBuf;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::text_file;
-use holdfast_data::Aim;
 use holdfast_fuse::control;
 use holdfast_proto::limits::CHUNK_BYTES;
-use holdfast_vfs::ops::walk::Purpose;
+use holdfast_proto::pb::{CacheAim, CacheGroupRequest, CachedRequest, WarmupWalkRequest};
 use parking_lot::Mutex;
 use serde_json::json;
 use std::fs::{self, File, OpenOptions};
@@ -88,34 +87,34 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         paths.extend(read_list(list).map_err(|error| failed(list, &error))?);
     }
     let aim = match (args.check, args.evict) {
-        (true, _) => Aim::Check,
-        (_, true) => Aim::Evict,
-        _ => Aim::Complete,
+        (true, _) => CacheAim::Check,
+        (_, true) => CacheAim::Evict,
+        _ => CacheAim::Complete,
     };
     let (mut failures, pass) = (Failures::default(), Pass { paths: &paths, threads: args.threads, aim });
     let mut totals = pass.run(Some(&mut failures))?;
-    if aim != Aim::Check {
+    if aim != CacheAim::Check {
         // Later files may have evicted earlier ones, and a busy disk drops work. The first pass has named the paths
         // that fail.
-        let now = Pass { aim: Aim::Check, ..pass }.run(failures.is_empty().then_some(&mut failures))?;
+        let now = Pass { aim: CacheAim::Check, ..pass }.run(failures.is_empty().then_some(&mut failures))?;
         if let Some(left) = left_undone(aim, now) {
             failures.add(ClientError::Failed(left));
         }
-        totals = if aim == Aim::Complete { now } else { totals };
+        totals = if aim == CacheAim::Complete { now } else { totals };
     }
     print(args, totals);
     failures.end().map(|()| ExitCode::SUCCESS)
 }
 
 /// What the cache shows to be undone at the end.
-fn left_undone(aim: Aim, Totals { near, total, .. }: Totals) -> Option<String> {
+fn left_undone(aim: CacheAim, Totals { near, total, .. }: Totals) -> Option<String> {
     match aim {
-        Aim::Complete if near < total => Some(format!(
+        CacheAim::Complete if near < total => Some(format!(
             "the cache has not kept {}: see --cache-size, --free-space-ratio and --cache-partial-only of the mount or of \
              the members of its group, and their logs",
             size::show(total - near)
         )),
-        Aim::Evict if near > 0 => {
+        CacheAim::Evict if near > 0 => {
             Some(format!("the cache still has {}: a program may be reading the files; try again", size::show(near)))
         }
         _ => None,
@@ -142,13 +141,13 @@ fn print(args: &Args, Totals { files, near, total, links_skipped }: Totals) {
 struct Pass<'a> {
     paths: &'a [PathBuf],
     threads: u16,
-    aim: Aim,
+    aim: CacheAim,
 }
 
 impl Pass<'_> {
     /// A mount forgets its walks with its server. The pass is then repeated without them.
     fn run(self, mut failures: Option<&mut Failures>) -> Result<Totals, ClientError> {
-        let mut walk = Walk::new(Some(Purpose::Warm { aim: self.aim, files_max: self.threads.into() }))?;
+        let mut walk = Walk::new(Some(WarmupWalkRequest { aim: self.aim.into(), files_max: self.threads.into() }))?;
         let totals = self.visit_all(&mut walk, failures.as_deref_mut());
         if !walk.is_incomplete {
             return Ok(totals);
@@ -158,7 +157,7 @@ impl Pass<'_> {
 
     /// Threads take the files that one finds. A path that fails does not stop the others.
     fn visit_all(self, walk: &mut Walk, failures: Option<&mut Failures>) -> Totals {
-        let progress = spinner(if self.aim == Aim::Complete { "warming up" } else { "looking into the cache" });
+        let progress = spinner(if self.aim == CacheAim::Complete { "warming up" } else { "looking into the cache" });
         let (files, queue) = sync_channel::<Entry>(FILES_WAITING_MAX);
         let (queue, totals, failures) = (Mutex::new(queue), Mutex::new(Totals::default()), Mutex::new(failures));
         let fail = |error| {
@@ -205,22 +204,25 @@ impl Pass<'_> {
 }
 
 /// Returns the bytes of a file that are in the cache, and those that could be.
-fn visit(path: &Path, aim: Aim) -> io::Result<(u64, u64)> {
+fn visit(path: &Path, aim: CacheAim) -> io::Result<(u64, u64)> {
     let file = open(path, 0)?;
+    let must_read = aim == CacheAim::Complete && !control::call(&file, CacheGroupRequest {})?.is_in_group;
     // Past the kernel's pages, which the mount would not hear of.
-    let direct =
-        (aim == Aim::Complete && !control::is_near_in_group(&file)).then(|| open(path, libc::O_DIRECT)).transpose()?;
+    let direct = must_read.then(|| open(path, libc::O_DIRECT)).transpose()?;
     if let Some(direct) = &direct {
         // Or the mount would take these reads for a walk, and fetch the files that come next in the directory.
-        control::near(direct, 0, Aim::Check)?;
+        control::call(direct, CachedRequest { from: 0, aim: CacheAim::Check.into() })?;
     }
-    let (mut from, mut near, mut total) = (Some(0), 0, 0);
-    while let Some(at) = from {
-        direct.iter().try_for_each(|file| read(file, at..at + u64::from(CHUNK_BYTES)))?;
-        let part = control::near(&file, at, aim)?;
-        let data = part.0.map(|next| next_data(&file, next)).transpose()?.flatten();
-        let chunk = data.map(|data| data - data % u64::from(CHUNK_BYTES));
-        (from, near, total) = (chunk, near + part.1, total + part.2);
+    let mut next = Some(0);
+    let mut near = 0;
+    let mut total = 0;
+    while let Some(from) = next {
+        direct.iter().try_for_each(|file| read(file, from..from + u64::from(CHUNK_BYTES)))?;
+        let part = control::call(&file, CachedRequest { from, aim: aim.into() })?;
+        near += part.cached_bytes;
+        total += part.bytes;
+        let data = part.next.map(|next| next_data(&file, next)).transpose()?.flatten();
+        next = data.map(|data| data - data % u64::from(CHUNK_BYTES));
     }
     Ok((near, total))
 }

@@ -6,7 +6,7 @@ use crate::cli::mounted::entry::Entry;
 use crate::cli::mounted::files::{failed, is_passed_over};
 use holdfast_common::error::ClientError;
 use holdfast_fuse::{control, table};
-use holdfast_vfs::ops::walk::Purpose;
+use holdfast_proto::pb::WarmupWalkRequest;
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::ffi::OsStr;
 use std::fs::{self, File, Metadata};
@@ -36,7 +36,7 @@ pub struct Walk {
     /// The tops and all mount points. A mount's own walk would not leave these out.
     borders: BTreeSet<PathBuf>,
     /// None: the mounts do not walk.
-    purpose: Option<Purpose>,
+    request: Option<WarmupWalkRequest>,
     /// A mount has not finished its walk, so files are missing.
     pub is_incomplete: bool,
     /// Links that lead nowhere, to a directory above them, or to another filesystem.
@@ -53,7 +53,7 @@ struct Met {
 impl Walk {
     /// # Errors
     /// Failed, if /proc cannot be read.
-    pub fn new(purpose: Option<Purpose>) -> Result<Walk, ClientError> {
+    pub fn new(request: Option<WarmupWalkRequest>) -> Result<Walk, ClientError> {
         let table = table::read()?;
         let ours = table.iter().filter(|entry| entry.is_holdfast());
         Ok(Walk {
@@ -61,7 +61,7 @@ impl Walk {
             tops: HashMap::new(),
             waiting: VecDeque::new(),
             borders: table.into_iter().map(|entry| entry.dir).collect(),
-            purpose,
+            request,
             is_incomplete: false,
             links_skipped: 0,
         })
@@ -108,7 +108,7 @@ impl Walk {
         } else if about.is_file() && self.mounts.contains(&about.dev()) {
             found(Visit::Due(entry.clone()));
         } else if about.is_dir() && about.dev() == device {
-            if let Some((dir, walk)) = self.begin_in_mount(entry, device) {
+            if let Some((dir, walk)) = self.begin_in_mount(entry, device)? {
                 self.is_incomplete |= self.follow_mount(entry, &dir, walk, device, met, found).is_err();
                 return Ok(());
             }
@@ -125,14 +125,21 @@ impl Walk {
     }
 
     /// None: the directory must be listed through the kernel, which also finds the cause of an error.
-    fn begin_in_mount(&self, entry: &Entry, device: u64) -> Option<(Arc<File>, control::Walk)> {
+    ///
+    /// # Errors
+    /// The mount is too old, so each file below the directory would fail.
+    fn begin_in_mount(&self, entry: &Entry, device: u64) -> io::Result<Option<(Arc<File>, control::Walk)>> {
         let next_border = self.borders.range::<Path, _>((Excluded(entry.path.as_path()), Unbounded)).next();
         if !self.mounts.contains(&device) || next_border.is_some_and(|border| border.starts_with(&entry.path)) {
-            return None;
+            return Ok(None);
         }
-        let purpose = self.purpose?;
-        let dir = entry.open_dir(0).ok()?;
-        Some((dir.clone(), control::Walk::begin(dir, purpose).ok()?))
+        let Some(request) = self.request else { return Ok(None) };
+        let Ok(dir) = entry.open_dir(0) else { return Ok(None) };
+        match control::Walk::begin(dir.clone(), request) {
+            Ok(walk) => Ok(Some((dir, walk))),
+            Err(error) if control::is_too_old(&error) => Err(error),
+            Err(_) => Ok(None),
+        }
     }
 
     fn follow_mount(
