@@ -48,7 +48,7 @@ def measure(system: HoldfastOne, store: Store, what: str, *command: object) -> N
 
 def save(system: HoldfastOne) -> str:
     run("holdfast", "backup", system.meta)
-    at = f"@{int(time.time())}"
+    at = run("holdfast", "backup", system.meta, "--list").splitlines()[-1].split()[0]
     time.sleep(1)
     return at
 

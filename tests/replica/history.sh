@@ -80,7 +80,10 @@ history_keeps_every_backup_of_its_time_and_the_one_before() {
   test "$(shows history_seconds)" = 604800
   for _ in 1 2 3; do holdfast backup; done; test "$(backups)" = 3; stop_node
   export ${AHEAD?}; second_cluster; holdfast backup; test "$(backups)" = 2
-  works holdfast restore --as old --at "$(date -u -d '6 days ago' +%FT%TZ)"; says 'warning: the last saved state'
+  local kept
+  kept=$(holdfast backup --list | sed -n '1s/ .*//p')
+  fails 1 holdfast restore --as old --at "$(date -u -d '6 days ago' +%FT%TZ)"; says "before it with --at $kept"
+  holdfast restore --as old --at "$kept"
   holdfast config --history 0; holdfast backup; test "$(backups)" = 1
 }
 

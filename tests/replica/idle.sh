@@ -50,7 +50,7 @@ changes_wait_for_the_interval_but_not_for_a_stop() {
   test "$(change_count home) $(change_count far)" = '1 1'
   local moment
   moment=$(date -u +%FT%TZ); sleep 2; last_change_is_backed_up
-  works holdfast restore --as earlier --at "$moment"; says 'warning: the last saved state'
+  works holdfast restore --as earlier --at "$moment"; says "as it was at $moment"; says 'with 2 files'
   holdfast config --backup-interval 0; caught_up; write three; caught_up; drill
 }
 
@@ -70,5 +70,6 @@ an_interval_hides_no_backup_by_hand() {
   until ((EPOCHSECONDS > made + 4)); do sleep 0.2; done
   echo later >a/later; kill "${follower:?}"; wait "$follower"
   reads_right --at "@$((made + 4))"
-  works holdfast restore --as earlier --at "@$((made + 4))"; says 'warning: the last saved state'; says 'with 2 files'
+  works holdfast restore --as earlier --at "@$((made + 4))"; says 'with 2 files'
+  says "as it was at $(date -u -d "@$((made + 4))" +%FT%TZ)"
 }

@@ -143,7 +143,7 @@ def work(cluster, dice, seconds):
 
 def check(moment, states, restores):
     at = datetime.fromtimestamp(moment, UTC).isoformat()
-    with mounted("vol", "then", "--at", at, "--storage", "file", "--bucket", "bucket"):
+    with mounted("vol", "then", "--at", at, "--storage", "file", "--bucket", "bucket") as said:
         earlier = [state for began, state in states if began <= moment - LAG_MAX_S]
         near = [state for began, state in states if moment - LAG_MAX_S < began <= moment + 1]
         found = digest(Path("then/tree"))
@@ -152,7 +152,9 @@ def check(moment, states, restores):
         shutil.copytree("then/sqlite", "copy")
         assert run("sqlite3", "copy/db", "pragma integrity_check; select sum(x) from t") == "ok\n0\n", at
         if restores:
-            run("holdfast", "restore", "vol", "--as", "drill", "--at", at)
+            # A failover leaves a gap in the backups, and a restore refuses the times in it.
+            saved = re.search(r"as it was at (\S+)", said)[1]
+            run("holdfast", "restore", "vol", "--as", "drill", "--at", saved)
             with mounted("drill", "drill"):
                 assert not run("rsync", "--dry-run", "--checksum", "--delete", "-iaHAX", "then/", "drill/"), at
             run("holdfast", "destroy", "drill", "--confirm", "drill")

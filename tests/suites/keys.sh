@@ -313,7 +313,7 @@ the_full_keys_serve_backups_checks_and_restores() {
   # No backup by hand prunes the one that the copier has followed.
   holdfast backup --list --replica far | head -n -1 | cut -d ' ' -f 1 | xargs -rn 1 holdfast backup --replica far --delete
   holdfast config --keep-daily 2
-  date --utc +%FT%TZ >yesterday
+  holdfast backup --list --replica far | tail -n 1 | cut -d ' ' -f 1 >yesterday
   holdfast upkeep --once
   as viewer shows_tree --replica far
   holdfast restore --as vol-restored

@@ -103,7 +103,7 @@ fn undo(world: &World, round: u64) {
         return;
     }
     let script = "dir=upkeep/undone; cp -a source $ONE/$dir; sync $ONE/$dir/below/noise $ONE/$dir
-        holdfast backup --keep 1; at=@$(date +%s); sleep 1
+        holdfast backup --keep 1; at=$(holdfast backup --list | tail -n 1 | cut -d ' ' -f 1); sleep 1
         echo other >$ONE/$dir/below/noise; sync $ONE/$dir/below/noise
         holdfast undo $OTHER/$dir --at $at --yes; diff -r source $ONE/$dir; rm -r $ONE/$dir";
     world.sh(round, script);

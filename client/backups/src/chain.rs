@@ -31,6 +31,12 @@ pub struct Chain {
     /// The objects before the first gap. They are ordered by number, because a clock may have been set back.
     pub usable: Vec<Numbered>,
     pub gap: Option<Gap>,
+    /// A version before 0.10 has written the objects. Each gives one state, and those in between are unknown.
+    pub lacks_seconds: bool,
+    /// The objects `complete-*`. Each says that the first `number` objects have all changes until its `time`.
+    pub marks: Vec<Numbered>,
+    /// The cluster has confirmed that the usable objects have all changes until the end of this second.
+    pub confirmed_until: Option<i64>,
 }
 
 impl Chain {
@@ -39,7 +45,7 @@ impl Chain {
         let count = usable.iter().zip(0..).take_while(|(object, number)| object.number == *number).count();
         let last_time = usable.drain(count..).map(|object| object.time).max();
         let gap = last_time.map(|last_time| Gap { number: count as u64, last_time });
-        Chain { usable, gap }
+        Chain { usable, gap, ..Chain::default() }
     }
 
     /// Makes a gap of the usable object with this number.
@@ -47,6 +53,11 @@ impl Chain {
         let later = self.usable.drain(number..).map(|object| object.time);
         let last_time = later.chain(self.gap.map(|gap| gap.last_time)).max();
         self.gap = last_time.map(|last_time| Gap { number: number as u64, last_time });
+    }
+
+    /// The latest mark whose objects are all usable.
+    pub fn mark(&self) -> Option<&Numbered> {
+        self.marks.iter().filter(|mark| mark.number <= self.usable.len() as u64).max_by_key(|mark| mark.time)
     }
 
     /// Time of the newest usable changes.

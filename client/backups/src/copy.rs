@@ -2,7 +2,7 @@
 //! interrupted copy does not count.
 
 use crate::segments;
-use crate::store::{Backups, DEFERRED, MANIFEST, REQUESTS_MAX, Stored, store_error};
+use crate::store::{Backups, MANIFEST, REQUESTS_MAX, Stored, store_error};
 use crate::survey::Directory;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_common::error::ClientError;
@@ -31,15 +31,13 @@ impl Backups {
         let parts = stored.backup.parts.iter().chain(directory.index());
         let mut state: Vec<String> = parts.map(|object| format!("{name}/{object}")).collect();
         state.extend(stored.settings.as_ref().map(|object| object.key.clone()));
-        let changes: Vec<String> = stored.changes.usable.iter().map(|object| object.key.clone()).collect();
+        let changes = stored.changes.usable.iter().chain(stored.changes.mark());
+        let changes: Vec<String> = changes.map(|object| object.key.clone()).collect();
         copy_all(state).await?;
         let manifest = format!("{name}/{MANIFEST}");
         let text = self.store.get(&manifest).await.map_err(store_error)?;
         if target.store.get(&manifest).await.ok().as_ref() != Some(&text) {
             target.store.put(&manifest, text).await.map_err(store_error)?;
-        }
-        if directory.has(DEFERRED) {
-            target.mark_deferred(&stored.backup).await?;
         }
         copy_all(changes).await
     }

@@ -5,6 +5,7 @@ pub mod bucket;
 pub mod chain;
 pub mod changes;
 pub mod choice;
+pub mod completeness;
 mod copy;
 pub mod damaged;
 mod deletion;

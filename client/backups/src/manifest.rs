@@ -160,4 +160,7 @@ pub(super) struct Manifest {
     pub backup: Backup,
     #[serde(default)]
     pub history: History,
+    /// The objects with changes have the second of each change. Versions before 0.10 stored none.
+    #[serde(default)]
+    pub has_seconds: bool,
 }

@@ -7,6 +7,7 @@
 //!     index-<seconds since 1970>-0_<crc32c>   pb::DumpFrame: the first key of each part, if there are several
 //!     whole.json                written last: without it, the backup is incomplete
 //!     changes-<seconds since 1970>-<number>_<crc32c>    pb::DumpFrame: later changes, in the order of their numbers
+//!     complete-<seconds since 1970>-<number>_<crc32c>   so many objects have all changes until then (completeness.rs)
 //!     settings-<seconds since 1970>-<number>_<crc32c>   pb::DumpFrame: settings and grants; the newest one counts
 //!     unneeded-<seconds since 1970>-<number>_<crc32c>   pb::DumpFrame: blocks of a replica that no file needs
 //!     held-<seconds since 1970>-<host>-<random>    a restore or a mount reads the backup, so it is kept until then
@@ -15,6 +16,7 @@
 //!     held-<seconds since 1970>-old-clients   ignored: versions 0.6 to 0.8 wrote it for earlier ones
 //!     pruning-<seconds since 1970>-<random>   a job is about to delete the backup, so it takes no new hold
 //!     followed                  a job appends changes to the backup, or has done so
+//!     deferred                  ignored: versions before 0.10 wrote it with --backup-interval
 //!     lacking                   a replica lacks blocks of the state, because their writer has not uploaded them
 //! ```
 
@@ -22,7 +24,7 @@ pub use super::keys::{chosen_keys, keys_of, load_keys};
 pub use super::manifest::{Backup, History};
 
 use super::chain::{Chain, Numbered};
-use super::changes::Changes;
+use super::changes::{self, Changes};
 use super::damaged::DamagedObjects;
 use super::manifest::{Manifest, VERSION};
 use super::replay::{Recording, Replay};
@@ -43,6 +45,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 pub const BACKUPS_PREFIX: &str = "backup-";
 pub const MANIFEST: &str = "whole.json";
 pub(crate) const CHANGES: &str = "changes-";
+pub(crate) const COMPLETE: &str = "complete-";
 const SETTINGS: &str = "settings-";
 pub(crate) const INDEX: &str = "index-";
 pub(crate) const PART: &str = "part-";
@@ -50,7 +53,6 @@ pub(crate) const BEGUN: &str = "begun-";
 pub const HELD: &str = "held-";
 pub(crate) const OLD_CLIENTS: &str = "-old-clients";
 pub const FOLLOWED: &str = "followed";
-pub(crate) const DEFERRED: &str = "deferred";
 pub const LACKING: &str = "lacking";
 pub const UNNEEDED: &str = "unneeded-";
 
@@ -95,7 +97,7 @@ pub struct Stored {
 
 impl Stored {
     /// `listed` is sorted.
-    fn of(Manifest { backup, history }: Manifest, listed: &[(String, u64)]) -> Stored {
+    fn of(Manifest { backup, history, has_seconds }: Manifest, listed: &[(String, u64)]) -> Stored {
         let dir = format!("{}/", backup.name());
         let from_dir = listed[listed.partition_point(|(key, _)| *key < dir)..].iter().map(|(key, _)| &**key);
         let keys: BTreeSet<&str> = from_dir.take_while(|key| key.starts_with(&dir)).collect();
@@ -103,7 +105,8 @@ impl Stored {
             let prefix = format!("{dir}{kind}");
             keys.iter().filter_map(move |key| Numbered::parse(&prefix, key))
         };
-        let changes = Chain::new(numbered(CHANGES).collect());
+        let marks = numbered(COMPLETE).collect();
+        let changes = Chain { lacks_seconds: !has_seconds, marks, ..Chain::new(numbered(CHANGES).collect()) };
         let settings = numbered(SETTINGS).max();
         let holds = keys.iter().filter(|key| !key.ends_with(OLD_CLIENTS));
         let held_until = holds.filter_map(|key| time_in(&backup, HELD, key)).max();
@@ -303,7 +306,7 @@ impl Backups {
     /// # Errors
     /// The store refuses it.
     pub async fn finish(&self, backup: &Backup, history: &History) -> Result<(), ClientError> {
-        let manifest = Manifest { backup: backup.clone(), history: history.clone() };
+        let manifest = Manifest { backup: backup.clone(), history: history.clone(), has_seconds: true };
         let text = serde_json::to_vec_pretty(&manifest).context("cannot write the manifest")?;
         self.store.put(&format!("{}/{MANIFEST}", backup.name()), text.into()).await.map_err(store_error)
     }
@@ -350,18 +353,18 @@ impl Backups {
         Ok(self.frame(&object.key).await?.settings.unwrap_or_default())
     }
 
-    /// The changes in these objects.
+    /// The changes in these objects, until the end of the second `time`.
     ///
     /// # Errors
     /// They cannot be read, or are damaged.
-    pub async fn changes(&self, objects: &[Numbered]) -> Result<Replay, ClientError> {
+    pub async fn changes(&self, objects: &[Numbered], time: i64) -> Result<Replay, ClientError> {
         // An hour may have 1800 objects, so read many at once.
         let mut frames = futures::stream::iter(objects).map(|object| self.frame(&object.key)).buffered(REQUESTS_MAX);
-        let mut changes = Recording::default();
-        while let Some(frame) = frames.try_next().await? {
-            changes.take(frame)?;
+        let mut recording = Recording::default();
+        while let Some(object) = frames.try_next().await? {
+            changes::until(object, time).into_iter().try_for_each(|frame| recording.take(frame))?;
         }
-        changes.replay()
+        recording.replay()
     }
 
     /// # Errors
@@ -446,15 +449,6 @@ impl Backups {
     pub async fn mark_followed(&self, backup: &Backup) -> Result<(), ClientError> {
         let text = Bytes::from_static(b"Changes are appended to this backup.\n");
         self.store.put(&format!("{}/{FOLLOWED}", backup.name()), text).await.map_err(store_error)
-    }
-
-    /// Tells readers that the backup lacks the states between two objects with changes.
-    ///
-    /// # Errors
-    /// The store refuses it.
-    pub async fn mark_deferred(&self, backup: &Backup) -> Result<(), ClientError> {
-        let text = Bytes::from_static(b"Changes are appended to this backup at longer intervals.\n");
-        self.store.put(&format!("{}/{DEFERRED}", backup.name()), text).await.map_err(store_error)
     }
 
     /// # Errors

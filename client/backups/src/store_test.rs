@@ -46,8 +46,8 @@ async fn only_whole_backups_count_and_old_ones_go() {
     }
     assert_eq!(backups.list().await.expect("lists")[1].changes_until, Some(312));
     let objects = backups.stored().await.expect("lists").remove(1).changes.usable;
-    assert_eq!(state(backups.changes(&objects).await.expect("reads"), Vec::new()).len(), 3);
-    assert_eq!(state(backups.changes(&objects[..1]).await.expect("reads"), Vec::new()), [pair(b"a")]);
+    assert_eq!(state(backups.changes(&objects, 312).await.expect("reads"), Vec::new()).len(), 3);
+    assert_eq!(state(backups.changes(&objects[..1], 310).await.expect("reads"), Vec::new()), [pair(b"a")]);
     let held = backups.hold(&found[2], 9000).await.expect("holds");
     assert_eq!(backups.list().await.expect("lists")[2].held_until, Some(9000));
     backups.release(&held).await.expect("releases");

@@ -2,19 +2,15 @@
 //! deletions and lost manifests.
 
 use crate::chain::Numbered;
-use crate::choice::{Choice, saved_at};
+use crate::choice::Choice;
 use crate::holds::Held;
-use crate::store::{
-    BEGUN, Backup, Backups, CHANGES, DEFERRED, FOLLOWED, HELD, INDEX, MANIFEST, PART, Stored, store_error,
-};
+use crate::store::{BEGUN, Backup, Backups, CHANGES, FOLLOWED, HELD, INDEX, MANIFEST, PART, Stored, store_error};
 use crate::{Operator, time};
 use holdfast_common::error::ClientError;
 use holdfast_proto::date::rfc3339;
 use std::collections::BTreeMap;
 
 pub(crate) const PRUNING: &str = "pruning-";
-/// A state that is so little older than the wanted time needs no warning: changes take as long to reach the bucket.
-const LAG_S: i64 = 3;
 
 /// The directory of one backup.
 #[derive(Clone, Debug, Default)]
@@ -136,21 +132,6 @@ impl Survey {
             } else if made > choice.time {
                 operator.remark(&format!("warning: {problem}, or not written yet, so an earlier state is taken"));
             }
-        }
-        let spans = |backup: &&Backup| {
-            backup.uuid == choice.backup.uuid && (backup.made..=backup.until()).contains(&choice.time)
-        };
-        let mut spanning = self.stored.iter().map(|stored| &stored.backup).filter(spans);
-        if spanning.any(|backup| self.directory(backup).has(DEFERRED)) {
-            // The next object may have changes from before the wanted time.
-            choice.time = saved_at(&choice.backup, &choice.changes);
-        }
-        if at.is_some_and(|at| at.saturating_sub(choice.time) > LAG_S) && choice.damage.is_none() {
-            operator.remark(&format!(
-                "warning: the last saved state before {} is of {}; changes in between, if any, are missing",
-                time::show(wanted),
-                time::show(choice.time)
-            ));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Reads a time as people write it, and shows it so that nobody can mistake it.
 //!
-//! A time without an offset is local. A time that could mean two moments is refused.
+//! A time without an offset is local. A time that could mean two moments is refused. Letter case does not matter.
 
 use holdfast_common::error::ClientError;
 use holdfast_daemon::units;
@@ -25,6 +25,10 @@ const OF_DATE: [&str; 9] = [
     "%F %T%.f",
     "%F %R",
 ];
+/// A time of day, with 24 or 12 hours.
+const OF_CLOCK: [&str; 5] = ["%T", "%R", "%I:%M:%S %p", "%I:%M %p", "%I %p"];
+/// The words of `OF_DATE` that look like the abbreviation of a zone.
+const DAYS_AND_MONTHS: &str = "MON TUE WED THU FRI SAT SUN JAN FEB MAR APR MAY JUN JUL AUG SEP OCT NOV DEC";
 /// The years 1970 to 9999. Other times come from a year of two digits, or from milliseconds.
 const PLAUSIBLE: Range<i64> = 0..253_402_300_800;
 
@@ -33,10 +37,16 @@ const PLAUSIBLE: Range<i64> = 0..253_402_300_800;
 /// # Errors
 /// Usage: the text is no time, or could mean several.
 pub fn parse(text: &str) -> Result<i64, ClientError> {
-    if text.trim().ends_with(" ago") {
+    if text.trim().to_ascii_lowercase().ends_with(" ago") {
         units::refuse_months(text).map_err(ClientError::Usage)?;
     }
     read(local_zone().as_ref(), text, now()).map_err(|why| ClientError::Usage(format!("\"{text}\" {why}")))
+}
+
+/// Whether a text is the name or the path of a snapshot. `parse` reads such a name as the second in it.
+pub fn names_snapshot(text: &str) -> bool {
+    let name = text.trim().trim_end_matches('/');
+    of_snapshot(&name.to_ascii_uppercase()).is_some() || name.split('/').any(|part| part == ".snapshots")
 }
 
 /// None: the variable TZ names no zone. A machine without any setting has UTC.
@@ -54,37 +64,50 @@ fn zone_in_file(name: &str) -> Option<TimeZone> {
 
 /// Without a zone, only a text counts that means the same everywhere.
 fn read(zone: Option<&TimeZone>, text: &str, now: i64) -> Result<i64, String> {
-    let read_in = |zone| parse_in(zone, text).or_else(|why| other_spelling(zone, text.trim(), now).ok_or(why));
+    let read_in = |zone| {
+        of_clock(zone, text, now)
+            .unwrap_or_else(|| parse_in(zone, text).or_else(|why| other_spelling(zone, text.trim(), now).ok_or(why)))
+    };
     if let Some(zone) = zone {
         return read_in(zone);
     }
     let [utc, elsewhere] = [TimeZone::UTC, TimeZone::fixed(Offset::constant(1))];
-    let seconds = read_in(&utc)?;
-    if read_in(&elsewhere) == Ok(seconds) {
-        return Ok(seconds);
+    let in_utc = read_in(&utc);
+    if read_in(&elsewhere) == in_utc {
+        return in_utc;
     }
     Err("is a local time, but TZ names no known zone: add an offset, or set TZ to a name such as Europe/Berlin".into())
 }
 
 fn other_spelling(zone: &TimeZone, text: &str, now: i64) -> Option<i64> {
-    let seconds = if let Some(age) = text.strip_suffix(" ago") {
-        now.checked_sub_unsigned(units::duration(age).ok()?.as_secs())
-    } else if let Some(shown) = text.strip_suffix(" here)") {
+    let text = &text.to_ascii_uppercase();
+    let seconds = if let Some(age) = text.strip_suffix(" AGO") {
+        now.checked_sub_unsigned(units::duration(&age.to_ascii_lowercase()).ok()?.as_secs())
+    } else if let Some(shown) = text.strip_suffix(" HERE)") {
         parse_in(zone, shown.split_once(" (")?.0).ok()
     } else if text.starts_with('@') {
         Timestamp::strptime("@%s%.f", text).ok().map(Timestamp::as_second)
     } else {
-        of_directory(text).or_else(|| of_date(zone, text)).or_else(|| of_clock(zone, text, now))
+        of_snapshot(text).or_else(|| of_trash_hour(text)).or_else(|| of_date(zone, text))
     };
     seconds.filter(|seconds| PLAUSIBLE.contains(seconds))
 }
 
-/// The last time at which the clock has shown this.
-fn of_clock(zone: &TimeZone, text: &str, now: i64) -> Option<i64> {
-    let clock = ["%T", "%R"].iter().find_map(|format| Time::strptime(format, text).ok())?;
-    let here = zone.to_datetime(Timestamp::from_second(now).ok()?);
-    let day = if clock <= here.time() { here.date() } else { here.date().yesterday().ok()? };
-    zone.to_ambiguous_timestamp(day.to_datetime(clock)).unambiguous().ok().map(Timestamp::as_second)
+/// Reads a time of day, which is today's unless it follows the word "yesterday". None: the text has another form.
+fn of_clock(zone: &TimeZone, text: &str, now: i64) -> Option<Result<i64, String>> {
+    let text = text.trim().to_ascii_lowercase();
+    let of_yesterday = text.strip_prefix("yesterday ");
+    let clock = of_yesterday.or(text.strip_prefix("today ")).unwrap_or(&text).trim_start();
+    let clock = OF_CLOCK.iter().find_map(|format| Time::strptime(format, clock).ok())?;
+    let here = Timestamp::from_second(now).ok()?.to_zoned(zone.clone());
+    let day = if of_yesterday.is_some() { here.date().yesterday().ok()? } else { here.date() };
+    Some(match parse_in(zone, &format!("{day} {clock}")) {
+        Ok(seconds) if seconds > now => Err(format!(
+            "is later than now, which is {} here: choose an earlier time, or write \"yesterday {clock}\"",
+            here.strftime("%T %:z")
+        )),
+        read => read,
+    })
 }
 
 fn at_offset(local: DateTime, offset: Offset) -> Option<i64> {
@@ -95,10 +118,15 @@ fn in_utc(text: &str, format: &str) -> Option<i64> {
     at_offset(DateTime::strptime(format, text).ok()?, Offset::UTC)
 }
 
-/// The name of a snapshot, with or without its label, or of an hour in the trash.
-fn of_directory(name: &str) -> Option<i64> {
+/// Reads the name of a snapshot, with or without its label.
+fn of_snapshot(name: &str) -> Option<i64> {
     let without_label = name.rmatch_indices('-').nth(2).map_or(name, |(at, _)| &name[at + 1..]);
-    in_utc(without_label, "%FT%H%M%SZ").or_else(|| in_utc(&format!("{name}:00"), "%F-%R"))
+    in_utc(without_label, "%FT%H%M%SZ")
+}
+
+/// Reads the name of an hour's directory in the trash.
+fn of_trash_hour(name: &str) -> Option<i64> {
+    in_utc(&format!("{name}:00"), "%F-%R")
 }
 
 /// An abbreviation such as CST names several zones, so it counts only if it is that of `zone`.
@@ -112,9 +140,10 @@ fn of_date(zone: &TimeZone, text: &str) -> Option<i64> {
         ["UTC" | "GMT"] => at_offset(local, Offset::UTC),
         [offset] if offset.starts_with(['+', '-']) => parse_in(zone, &format!("{local} {offset}")).ok(),
         [name] => {
+            let is_named = |time| zone.to_offset_info(time).abbreviation().eq_ignore_ascii_case(name);
             let mut times = vec![here.earlier().ok()?, here.later().ok()?];
             times.dedup();
-            times.retain(|time| zone.to_datetime(*time) == local && zone.to_offset_info(*time).abbreviation() == name);
+            times.retain(|time| zone.to_datetime(*time) == local && is_named(*time));
             times.first().filter(|_| times.len() == 1).map(|time| time.as_second())
         }
         _ => None,
@@ -122,7 +151,8 @@ fn of_date(zone: &TimeZone, text: &str) -> Option<i64> {
 }
 
 fn is_zone(word: &str) -> bool {
-    word.starts_with(['+', '-']) || (word.len() > 2 && word.bytes().all(|byte| byte.is_ascii_uppercase()))
+    let is_abbreviation = word.len() > 2 && word.bytes().all(|byte| byte.is_ascii_uppercase());
+    word.starts_with(['+', '-']) || (is_abbreviation && DAYS_AND_MONTHS.split(' ').all(|name| name != word))
 }
 
 fn parse_in(zone: &TimeZone, text: &str) -> Result<i64, String> {
@@ -165,6 +195,11 @@ fn with_minutes(offset: Offset) -> String {
 /// The time in UTC, as `holdfast backup --list` shows it, and the local time if that differs.
 pub fn show(seconds: i64) -> String {
     show_in(&local_zone().unwrap_or(TimeZone::UTC), seconds)
+}
+
+/// What `show` adds to the time in UTC: the local time in brackets, or nothing.
+pub(crate) fn local_suffix(seconds: i64) -> String {
+    show(seconds).trim_start_matches(&rfc3339(seconds)).to_owned()
 }
 
 fn show_in(zone: &TimeZone, seconds: i64) -> String {
@@ -236,12 +271,16 @@ mod tests {
     #[test]
     fn a_time_is_read_as_programs_print_it() {
         let then = parse_in(&TimeZone::UTC, "2026-12-02 19:00").expect("a time");
-        let read = |text: &str| other_spelling(&berlin(), text, then + 5400);
+        let read = |text: &str| super::read(Some(&berlin()), text, then + 5400).ok();
         for text in [
             "90 minutes ago",
             "1h 30m ago",
             "20:00",
             "20:00:00",
+            "today 20:00",
+            "8:00 PM",
+            "8:00:00 PM",
+            "8pm",
             "Wed Dec  2 19:00:00 UTC 2026",
             "Wed Dec  2 08:00:00 PM CET 2026",
             "Wed 02 Dec 2026 08:00:00 PM CET",
@@ -254,15 +293,22 @@ mod tests {
             "my-label-2026-12-02T190000Z",
             "2026-12-02-19",
         ] {
-            assert_eq!(read(text), Some(then), "{text}");
+            for text in [text.to_owned(), text.to_lowercase(), text.to_uppercase()] {
+                assert_eq!(read(&text), Some(then), "{text}");
+            }
         }
         assert_eq!(read("2026-10-25 02:30 CET").map(rfc3339), Some("2026-10-25T01:30:00Z".to_owned()));
-        assert_eq!(read("23:00"), Some(then - 21 * 3600), "that was yesterday");
+        for text in ["yesterday 23:00", "Yesterday 11:00 pm"] {
+            assert_eq!(read(text), Some(then - 21 * 3600), "{text}");
+        }
         for text in [format!("@{then}"), format!("@{then}.5"), show_in(&berlin(), then)] {
             assert_eq!(read(&text), Some(then), "{text}");
         }
         for text in [
             "10 ago",
+            "yesterday",
+            "8",
+            "13:00 PM",
             "999 years ago",
             "@1766430000000",
             "1766430000",
@@ -274,6 +320,28 @@ mod tests {
             "2026-03-29 02:30",
         ] {
             assert_eq!(read(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_time_of_day_that_is_later_than_now_is_refused() {
+        let now = parse_in(&berlin(), "2026-12-02 18:06").expect("a time");
+        let read = |text| read(Some(&berlin()), text, now);
+        assert_eq!(read("18:06"), Ok(now));
+        assert_eq!(read("12:30 am"), parse_in(&berlin(), "2026-12-02 00:30"));
+        for text in ["18:08", "6:08 PM", "today 18:08"] {
+            let why = read(text).expect_err("later");
+            assert!(why.contains("18:06:00 +01:00") && why.contains("\"yesterday 18:08:00\""), "{why}");
+        }
+    }
+
+    #[test]
+    fn the_name_of_a_snapshot_is_told_from_a_time() {
+        for text in ["daily-2027-01-07T230004Z", "2027-01-07t230004z", "a/b-2027-01-07T230004Z/", "d/.snapshots/mine"] {
+            assert!(names_snapshot(text), "{text}");
+        }
+        for text in ["2027-01-07T23:00:04Z", "2027-01-07-23", "09:00", ""] {
+            assert!(!names_snapshot(text), "{text}");
         }
     }
 

@@ -49,7 +49,7 @@ class Volume:
 
     @property
     def time(self) -> datetime | None:
-        """When the state was saved that the option `at` has chosen. None: the volume is live."""
+        """When the volume had this state: the time of `at`, or an earlier one after a gap. None: the volume is live."""
         seconds = self._core.time()
         return None if seconds is None else datetime.fromtimestamp(seconds, UTC)
 

@@ -95,7 +95,8 @@ impl Volume {
         &self.0.layers.settings.name
     }
 
-    /// When the state of a [`Past`](crate::Past) was saved. None: the volume is live.
+    /// The second in which the volume had the state of a [`Past`](crate::Past). It is earlier than the asked time if
+    /// the backups have a gap there. None: the volume is live.
     pub fn time(&self) -> Option<SystemTime> {
         let seconds = u64::try_from(self.0.layers.past()?.time).ok()?;
         UNIX_EPOCH.checked_add(Duration::from_secs(seconds))

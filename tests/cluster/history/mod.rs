@@ -3,8 +3,10 @@
 pub mod backup;
 pub mod changes;
 mod destroy;
+mod gaps;
 pub mod hidden_trash;
 pub mod restore;
+mod times;
 pub mod trash;
 pub mod trash_exemptions;
 mod undo;

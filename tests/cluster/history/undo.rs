@@ -11,7 +11,7 @@ const JUDGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/history/undo_m
 pub(super) const FUNCTIONS: &str = r#"
     H=$A/home; mkdir -p $H; chown 4001:4001 $H
     user() { setpriv --reuid 4001 --regid 4001 --clear-groups "$@"; }
-    save() { holdfast backup; AT=$(date -u +%FT%TZ); sleep 1; }
+    save() { holdfast backup; AT=$(holdfast backup --list | tail -n 1 | cut -d ' ' -f 1); sleep 1; }
 "#;
 
 pub(super) fn scene(mount_flags: &str) -> Scene {

@@ -228,8 +228,8 @@ def copy():
 def save():
     """A time that means the present state, and its copy."""
     subprocess.run(["sync", tree], check=True)
-    subprocess.run([HOLDFAST, "backup", "--keep", "100"], check=True, stdout=subprocess.DEVNULL)
-    at = time.strftime("%FT%TZ", time.gmtime())
+    made = subprocess.run([HOLDFAST, "backup", "--keep", "100", "--json"], check=True, stdout=subprocess.PIPE)
+    at = json.loads(made.stdout)["made"]
     path = copy()
     inodes_then[path] = inodes()
     time.sleep(1.01 - time.time() % 1)

@@ -136,7 +136,13 @@ scheduled() {
   manifest compare manifest.json "$volume"
   manifest compare snapshot.json "$volume/$snapshot"
   keeps_pinned_moment
-  holdfast undo "$volume/overwritten" --at "$(cat moment)" --to "$volume/back"
+  # The moment is some seconds after the pinned backup, and no backup says that nothing changed in between.
+  if holdfast undo "$volume/overwritten" --at "$(cat moment)" --dry-run 2>/tmp/refusal.log; then
+    die "undo takes an earlier state for the moment"
+  fi
+  local saved
+  saved=$(sed -n 's/.* before it with --at \([^ ,]*\).*/\1/p' /tmp/refusal.log)
+  holdfast undo "$volume/overwritten" --at "$saved" --to "$volume/back"
   seq "$(head -n 1 "$volume/back")" 300000 | cmp - "$volume/back"
   holdfast untrash "$volume/user/gone"
   seq 50000 | cmp - "$volume/user/gone/sub/link"

@@ -13,8 +13,9 @@
 //! Backups before version 0.6 have none, so a binary search loads the parts on its way. We rejected an embedded
 //! database for the records: they arrive sorted and never change, so its inserts would only delay the first read.
 //!
-//! A hand-over passes on the name of the backup, the number of its changes, and the id of the hold. So the next server
-//! never resolves `--at` again. If the cluster does not answer then, it uses the last server's settings.
+//! A hand-over passes on the name of the backup, the number of its changes, the state's time, and the id of the hold.
+//! So the next server never resolves `--at` again. If the cluster does not answer then, it uses the last server's
+//! settings.
 
 pub mod frame;
 mod hold;
@@ -28,7 +29,8 @@ pub use hold::Hold;
 pub use request::{Living, Pinned, Request, parse_at};
 pub use state::State;
 
-use crate::choice::{Choice, saved_at, take_key};
+use crate::choice::{Choice, take_key};
+use crate::completeness::Unsaved;
 use crate::damaged::DamagedObjects;
 use crate::store::{Backup, Backups, Stored, load_keys};
 use crate::survey::Survey;
@@ -67,8 +69,10 @@ pub struct Place<'a> {
 pub struct Past {
     pub state: State,
     pub settings: pb::VolumeSettings,
-    /// When the state was saved, in seconds since 1970.
+    /// The volume had this state at the end of this second, since 1970.
     pub time: i64,
+    /// Set if the state is older than the asked time, and changes in between may be missing.
+    pub unsaved: Option<Unsaved>,
     pub pinned: Pinned,
     /// None: the keys do not allow one.
     pub hold: Option<Hold>,
@@ -111,7 +115,9 @@ impl Past {
         }
         let survey = Survey::new(all.clone(), &listed);
         let review = move |choice: &mut Choice| survey.review(choice, request.at, operator);
-        let Choice { backup, changes, .. } = request.choose(&mut all, volume, place.living.as_ref(), review)?;
+        let Choice { backup, changes, time, unsaved, .. } =
+            request.choose(&mut all, volume, place.living.as_ref(), review)?;
+        unsaved.iter().for_each(|unsaved| operator.remark(&unsaved.warning()));
         if request.backup_key == KeyFile::None {
             crate::choice::warn_if_unvouched(&backup, &all, operator);
         }
@@ -138,17 +144,16 @@ impl Past {
             operator.remark(&format!("reading {} objects with the changes since {}", changes.len(), backup.made()));
         }
         let objects = Objects::new(backups, &backup.name(), listed);
-        let table = Table::open(objects, &backup, &changes, request.spares_disk);
+        let table = Table::open(objects, &backup, &changes, time, request.spares_disk);
         let state = async { State::open(table.await?, &settings).await }.await;
         // A mount goes on with its old process if a new one fails.
         if let Some(hold) = hold.as_ref().filter(|_| state.is_err() && request.pinned.is_none()) {
             hold.release().await;
         }
         let state = state?;
-        let time = saved_at(&backup, &changes);
         operator.tell(&format!("volume \"{volume}\" as it was at {}", time::show(time)));
-        let pinned = Pinned { backup: backup.name(), changes: changes.len() as u64, hold_id };
-        Ok(Past { state, settings, time, pinned, hold })
+        let pinned = Pinned { backup: backup.name(), changes: changes.len() as u64, hold_id, time };
+        Ok(Past { state, settings, time, unsaved, pinned, hold })
     }
 }
 

@@ -74,14 +74,19 @@ impl Objects {
         self.backups.unpack(key, body, OBJECT_BYTES_MAX)
     }
 
-    /// Gives each record of a body to `take`. Stops at one that no sound state has.
+    /// Gives each record of a body to `take`. Stops at one that no sound state has. With `until`, the body has changes,
+    /// and those of later seconds are left out.
     pub fn records(
         &self,
         key: &str,
         body: Bytes,
+        until: Option<i64>,
         mut take: impl FnMut(Record) -> Result<(), ClientError>,
     ) -> Result<(), ClientError> {
         let mut frame = self.unpack(key, body)?;
+        if let Some(time) = until {
+            frame = frame::until(frame, time).map_err(|error| damaged(key, error))?;
+        }
         while let Some(record) = frame::next_record(&mut frame).map_err(|error| damaged(key, error))? {
             if !is_sound(&record) {
                 return Err(damaged(key, "it has a record that is damaged, or from a later version of Holdfast"));

@@ -1,6 +1,7 @@
 //! Which past state is wanted, and the backup that has it. The choice between two histories is never silent.
 
 use crate::choice::{self, Choice};
+use crate::completeness;
 use crate::store::Stored;
 use crate::time;
 use holdfast_blocks::codec::key::KeyFile;
@@ -38,12 +39,17 @@ pub struct Pinned {
     pub changes: u64,
     #[prost(fixed64, tag = 3)]
     pub hold_id: u64,
+    /// Changes after this second are left out. 0: a version before 0.10 has applied whole objects.
+    #[prost(int64, tag = 4)]
+    pub time: i64,
 }
 
 /// What the cluster has said of a volume that it has.
 pub struct Living {
     pub settings: pb::VolumeSettings,
     pub cluster: String,
+    /// None: a replica is read, and the custody describes only the primary bucket.
+    pub custody: Option<pb::Custody>,
 }
 
 /// Parses the value of `--at`. None: the newest state.
@@ -78,6 +84,9 @@ impl Request {
         let has_state = |id: &String| all.iter().any(|it| it.history.cluster == *id && it.backup.made <= at);
         let cluster = self.cluster.clone().or(living.map(|living| living.cluster.clone()).filter(has_state));
         keep_one(all, "of-cluster", cluster, at, |stored| &stored.history.cluster)?;
+        if let Some(Living { cluster, custody: Some(custody), .. }) = living {
+            completeness::confirm(all, custody, cluster);
+        }
         let mut choice = choice::choose(all, volume, self.at)?;
         review(&mut choice);
         match &choice.damage {
@@ -122,6 +131,7 @@ impl Pinned {
         let gone = || ClientError::Failed(format!("the backup {} is no longer whole: mount again", self.backup));
         let stored = all.iter().find(|stored| stored.backup.name() == self.backup).ok_or_else(gone)?;
         let changes = stored.changes.usable.get(..self.changes as usize).ok_or_else(gone)?.to_vec();
-        Ok(Choice { backup: stored.backup.clone(), changes, time: stored.backup.made, damage: None })
+        let time = if self.time == 0 { choice::saved_at(&stored.backup, &changes) } else { self.time };
+        Ok(Choice { backup: stored.backup.clone(), changes, time, unsaved: None, damage: None })
     }
 }

@@ -54,16 +54,18 @@ async fn blocking<T: Send + 'static>(
 }
 
 impl Table {
-    /// `spares_disk`: as in `Request`.
+    /// Applies the changes until the end of the second `time`. `spares_disk`: as in `Request`.
     pub async fn open(
         objects: Objects,
         backup: &Backup,
         changes: &[Numbered],
+        time: i64,
         spares_disk: bool,
     ) -> Result<Table, ClientError> {
         let objects = Arc::new(objects);
         let scratch = Arc::new(Scratch::new(spares_disk).map_err(disk_error)?);
-        let (changes, index) = tokio::join!(load_changes(&objects, &scratch, changes), load_index(&objects, backup));
+        let (changes, index) =
+            tokio::join!(load_changes(&objects, &scratch, changes, time), load_index(&objects, backup));
         let warn = |error: &ClientError| tracing::warn!(%error, "cannot read the backup's index: searching its parts");
         let mut first_keys = index.inspect_err(warn).unwrap_or_default().into_iter();
         let part = |name: &String| Part {
@@ -105,7 +107,7 @@ impl Table {
         let part = &self.parts[number];
         let mut writer = Writer::new(&self.scratch);
         let mut last_key = Bytes::new();
-        self.objects.records(&part.object, body, |record| {
+        self.objects.records(&part.object, body, None, |record| {
             if record.0 <= last_key {
                 return Err(damaged(&part.object, "its records are not in order"));
             }
@@ -204,8 +206,13 @@ async fn load_index(objects: &Objects, backup: &Backup) -> Result<Vec<Box<[u8]>>
     Ok(first_keys)
 }
 
-/// The newest value of each key that has changed.
-async fn load_changes(objects: &Arc<Objects>, scratch: &Arc<Scratch>, all: &[Numbered]) -> Result<Run, ClientError> {
+/// The newest value of each key that has changed until the end of the second `time`.
+async fn load_changes(
+    objects: &Arc<Objects>,
+    scratch: &Arc<Scratch>,
+    all: &[Numbered],
+    time: i64,
+) -> Result<Run, ClientError> {
     let keys: Vec<String> = all.iter().map(|object| object.key.clone()).collect();
     let largest = keys.iter().map(|key| objects.size(key)).max().unwrap_or(0);
     let requests = (OBJECT_BYTES_MAX / largest.max(1)).clamp(1, CHANGES_REQUESTS_MAX);
@@ -218,7 +225,7 @@ async fn load_changes(objects: &Arc<Objects>, scratch: &Arc<Scratch>, all: &[Num
         recording = blocking(move || {
             // Copies, because one small record would keep its whole frame in memory.
             let copy = |bytes: Bytes| Bytes::copy_from_slice(&bytes);
-            objects.records(&key, body, |(key, value)| recording.push(copy(key), value.map(copy)))?;
+            objects.records(&key, body, Some(time), |(key, value)| recording.push(copy(key), value.map(copy)))?;
             Ok(recording)
         })
         .await?;

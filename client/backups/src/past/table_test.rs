@@ -59,7 +59,7 @@ async fn table(dir: &std::path::Path, random: &mut StdRng, has_index: bool) -> (
     let changes = backups.stored().await.expect("lists").remove(0).changes.usable;
     let listed = backups.store.list("").await.expect("lists");
     let objects = Objects::new(backups, &backup.name(), listed);
-    (Arc::new(Table::open(objects, &backup, &changes, false).await.expect("opens")), state)
+    (Arc::new(Table::open(objects, &backup, &changes, 101, false).await.expect("opens")), state)
 }
 
 async fn scan(table: &Arc<Table>, start: &[u8], end: &[u8], limit: usize) -> Vec<(Bytes, Bytes)> {

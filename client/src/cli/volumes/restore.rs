@@ -32,7 +32,8 @@ the objects, and deletes none of them for a week. See `holdfast owner --help`.
   holdfast restore photos --storage file --bucket /srv/objects --at 2026-12-17T21:00:00Z --yes
 
 A time without an offset is local. A date alone means the beginning of the day. --at also takes
-'10 minutes ago', @SECONDS, and the output of `date`.
+'10 minutes ago', @SECONDS, and the output of `date`. A time in a gap of the backups is refused,
+and the message names the saved states before and after it.
 
 Exit codes: 0 the volume is restored and sound; 1 failed, or the volume has problems; 2 wrong usage.";
 

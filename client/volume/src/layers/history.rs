@@ -2,6 +2,7 @@
 //!
 //! Invariant: only root is told an error that comes from the store, the cluster or a key file. It may name a key.
 
+use super::saved::FOLLOWER_SILENCE_S;
 use super::setup::{PastSetup, Purpose, Setup};
 use crate::error::Error;
 use futures::future::BoxFuture;
@@ -23,14 +24,13 @@ use std::time::Instant;
 
 /// For objects that have several small files.
 const CACHE_BYTES: usize = 32 << 20;
-/// A backup that follows a volume reports more often than this.
-const FOLLOWER_SILENCE_S: i64 = 30;
-/// It has saved a change after this time.
-const FOLLOWER_LAG_S: i64 = 3;
+/// With a longer interval between its writes, a backup job is not worth waiting for.
+const PROMPT_INTERVAL_MAX_S: u64 = 3;
 
 const WHO_CAN: &str = "An administrator can run undo on a machine with an administrator's certificate";
 
-pub(super) type Opener = fn(Setup) -> BoxFuture<'static, Result<PastState<MetaClient>, Error>>;
+/// The inner error is a refusal that any user may read.
+pub(super) type Opener = fn(Setup) -> BoxFuture<'static, Result<Result<PastState<MetaClient>, String>, Error>>;
 
 pub(super) struct VolumeHistory {
     /// Of the live volume.
@@ -126,7 +126,7 @@ impl VolumeHistory {
             return Err(obstacle);
         }
         match (self.open)(self.setup_at(at)).await {
-            Ok(state) => Ok(state),
+            Ok(opened) => opened,
             Err(error) => Err(self.explain(&settings, at).await.unwrap_or_else(|| hide(&error))),
         }
     }
@@ -137,11 +137,12 @@ impl VolumeHistory {
         let listed_at = self.meta.time_at(Instant::now()).sec;
         let newest = self.backups(&settings).await?.into_iter().max_by_key(Backup::until);
         let state = newest.as_ref().map_or(0, Backup::until);
-        let is_followed = status.custody.is_some_and(|custody| listed_at - custody.followed < FOLLOWER_SILENCE_S);
-        let is_prompt = is_followed && settings.backup_interval_s <= FOLLOWER_LAG_S as u64;
+        let followed = status.custody.map_or(0, |custody| custody.followed);
+        let is_followed = listed_at - followed < FOLLOWER_SILENCE_S;
+        let is_prompt = is_followed && settings.backup_interval_s <= PROMPT_INTERVAL_MAX_S;
         // More changes may come in the second of an object with changes, but not in that of a full backup.
         let is_full = newest.is_some_and(|newest| newest.made == state);
-        let covers_second = is_full || (is_prompt && listed_at >= state + FOLLOWER_LAG_S);
+        let covers_second = is_full || followed > state;
         let now = Some(self.meta.time_at(Instant::now()));
         Ok(pb::PastSaved { now, state, through: state - i64::from(!covers_second), is_prompt })
     }

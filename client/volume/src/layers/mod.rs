@@ -13,6 +13,7 @@ mod past;
 mod pins;
 pub mod replica;
 pub mod reservations;
+pub mod saved;
 mod setup;
 mod sources;
 mod token;
@@ -114,18 +115,22 @@ impl Layers {
         })
     }
 
-    /// A past state beside a live volume.
-    fn open_past(setup: Setup) -> BoxFuture<'static, Result<PastState<MetaClient>, Error>> {
+    /// A past state beside a live volume. The inner error says that the backups lack the asked time.
+    fn open_past(setup: Setup) -> BoxFuture<'static, Result<Result<PastState<MetaClient>, String>, Error>> {
         Box::pin(async move {
             let download_limit = setup.download_limit;
             let layers = Layers::open(setup).await?;
+            if let Some(unsaved) = layers.past().and_then(|past| past.unsaved) {
+                layers.abandon().await;
+                return Ok(Err(unsaved.refusal()));
+            }
             layers.limits.apply(None, download_limit);
-            Ok(PastState {
+            Ok(Ok(PastState {
                 meta: layers.meta.clone(),
                 data: layers.vfs.data().clone(),
                 time: layers.past().map_or(0, |past| past.time),
                 close: Box::pin(async move { layers.abandon().await }),
-            })
+            }))
         })
     }
 

@@ -1,5 +1,6 @@
 //! Opens a past state in place of a session (client/backups/src/past). A cluster is asked only where the bucket is.
 
+use super::saved::wait_until_saved;
 use super::setup::{PastSetup, Setup};
 use super::sources::Sources;
 use crate::error::Error;
@@ -108,8 +109,11 @@ async fn ask_cluster(setup: &Setup, wanted: &PastSetup, takes_over: bool) -> Res
 }
 
 async fn ask_in_session(meta: &MetaClient, setup: &Setup, wanted: &PastSetup) -> Result<Origin, ClientError> {
-    let status =
+    let mut status =
         meta.query_unbound(pb::VolumeQuery { name: setup.volume.clone(), without_sessions: true }).await?.reply;
+    if setup.replica.is_none() && wanted.request.pinned.is_none() {
+        status = wait_until_saved(meta, status, wanted.request.at, wanted.operator).await?;
+    }
     let mut settings = status.settings.clone().unwrap_or_default();
     if let Some(name) = &setup.replica {
         settings = settings_in(&settings, named(&status, name)?);
@@ -124,8 +128,14 @@ async fn ask_in_session(meta: &MetaClient, setup: &Setup, wanted: &PastSetup) ->
         );
     }
     let storage = settings.storage.clone().unwrap_or_default();
-    let newest_state = status.custody.filter(|_| setup.replica.is_none()).map_or(0, |custody| custody.newest_state);
-    Ok(Origin { storage, living: Some(Living { settings, cluster: meta.cluster_id() }), sources, newest_state })
+    let custody = status.custody.filter(|_| setup.replica.is_none());
+    let newest_state = custody.as_ref().map_or(0, |custody| custody.newest_state);
+    Ok(Origin {
+        storage,
+        living: Some(Living { settings, cluster: meta.cluster_id(), custody }),
+        sources,
+        newest_state,
+    })
 }
 
 impl fmt::Debug for OpenPast {

@@ -20,6 +20,8 @@ pub type Pairs = Vec<(Bytes, Option<Bytes>)>;
 #[derive(Clone, Debug)]
 pub struct Change {
     pub index: u64,
+    /// The cluster's clock at that entry, in seconds since 1970.
+    pub time: i64,
     pub pairs: Arc<Pairs>,
 }
 
@@ -82,12 +84,12 @@ impl History {
         self.is_followed().then(|| pairs().collect())
     }
 
-    /// Records the changes of an entry that was applied.
-    pub fn note(&self, index: u64, picked: Option<Pairs>) {
+    /// Records the changes of an entry that was applied. `time` is the entry's, in seconds since 1970.
+    pub fn note(&self, index: u64, time: i64, picked: Option<Pairs>) {
         let mut state = self.state.lock();
         state.last = index;
         match picked {
-            Some(pairs) if !pairs.is_empty() => state.push(Change { index, pairs: Arc::new(pairs) }),
+            Some(pairs) if !pairs.is_empty() => state.push(Change { index, time, pairs: Arc::new(pairs) }),
             Some(_) => {}
             // Somebody began to follow after `pick`, so this entry's changes are not known.
             None if self.is_followed() => state.restart(index),
@@ -182,7 +184,7 @@ mod tests {
         let pairs = keys.iter().map(|(key, value)| (key.to_bytes(), value.map(Bytes::from_static)));
         let batch = Batch(pairs.collect());
         let picked = history.pick(&batch);
-        history.note(index, picked);
+        history.note(index, 0, picked);
     }
 
     #[tokio::test]
@@ -229,7 +231,7 @@ mod tests {
         let history = Arc::new(History::default());
         let picked = history.pick(&Batch::default());
         let mut follower = history.follow();
-        history.note(1, picked);
+        history.note(1, 0, picked);
         assert!(follower.after(0).await.is_none());
         apply(&history, 2, &[(keys::inode(1, 1), Some(b"x"))]);
         assert!(follower.after(1).await.is_some());

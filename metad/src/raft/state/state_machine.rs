@@ -15,7 +15,7 @@ use futures::{Stream, TryStreamExt};
 use holdfast_proto::pb;
 use holdfast_rules::apply::rules::Rules;
 use holdfast_rules::apply::{Applied, Outcome, apply_by, skip_entry};
-use holdfast_rules::store::{Batch, KvCommit, KvRead, StoreError, keys};
+use holdfast_rules::store::{Batch, KvCommit, KvRead, StoreError, keys, read};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
 use parking_lot::Mutex;
@@ -163,7 +163,9 @@ impl StateMachine {
         batch.0.insert(keys::raft_applied(), Some(applied.freeze()));
         let picked = self.history.pick(&batch);
         self.store.commit(log_id.index, batch)?;
-        self.history.note(log_id.index, picked);
+        let has_changes = picked.as_ref().is_some_and(|pairs| !pairs.is_empty());
+        let time = if has_changes { self.store.view(read::clock)?.sec } else { 0 };
+        self.history.note(log_id.index, time, picked);
         Ok(())
     }
 }

@@ -88,7 +88,7 @@ async fn tell_changes(
         let removed = (keys::settings(volume).to_bytes(), None);
         let end = changes.iter().position(|change| change.pairs.contains(&removed));
         let changes = &changes[..end.unwrap_or(changes.len())];
-        for frame in frames_of(volume, changes).into_iter().map(Ok).chain(new_settings(node, volume, changes)) {
+        for frame in frames_by_second(volume, changes).into_iter().map(Ok).chain(new_settings(node, volume, changes)) {
             frames.send(frame).await.ok()?;
         }
         if end.is_some() {
@@ -116,6 +116,11 @@ fn new_settings(node: &Weak<RaftNode>, volume: u32, changes: &[Change]) -> Optio
     })
 }
 
+/// Merges only the changes of one second, so that a backup has the state at the end of each.
+fn frames_by_second(volume: u32, changes: &[Change]) -> Vec<pb::DumpFrame> {
+    changes.chunk_by(|one, next| one.time == next.time).flat_map(|second| frames_of(volume, second)).collect()
+}
+
 /// The newest value of each changed key. Each key is in one frame only. The last frame is marked, because only all
 /// frames together are a consistent state.
 fn frames_of(volume: u32, changes: &[Change]) -> Vec<pb::DumpFrame> {
@@ -124,8 +129,10 @@ fn frames_of(volume: u32, changes: &[Change]) -> Vec<pb::DumpFrame> {
     let pairs = changes.iter().flat_map(|change| change.pairs.iter());
     newest.extend(pairs.filter(|(key, _)| key.starts_with(&volume)).map(|(key, value)| (key, value)));
     let index = changes.last().map_or(0, |change| change.index);
+    let state_time = changes.last().map_or(0, |change| change.time);
+    let empty = pb::DumpFrame { index, state_time, ..Default::default() };
     let mut frames = Vec::new();
-    let mut frame = pb::DumpFrame { index, ..Default::default() };
+    let mut frame = empty.clone();
     let mut bytes = 0;
     for (key, value) in newest {
         bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
@@ -135,7 +142,7 @@ fn frames_of(volume: u32, changes: &[Change]) -> Vec<pb::DumpFrame> {
         }
         if bytes >= FRAME_BYTES {
             bytes = 0;
-            frames.push(std::mem::replace(&mut frame, pb::DumpFrame { index, ..Default::default() }));
+            frames.push(std::mem::replace(&mut frame, empty.clone()));
         }
     }
     if bytes > 0 {
@@ -157,8 +164,17 @@ mod tests {
         let value = Some(Bytes::from(vec![0; FRAME_BYTES]));
         let pairs = (1..=3).map(|ino| (keys::inode(1, ino).to_bytes(), value.clone()));
         let other = (keys::inode(2, 1).to_bytes(), value.clone());
-        let change = Change { index: 7, pairs: Arc::new(pairs.chain([other]).collect()) };
+        let change = Change { index: 7, time: 0, pairs: Arc::new(pairs.chain([other]).collect()) };
         let ends: Vec<bool> = frames_of(1, &[change]).iter().map(|frame| frame.is_end).collect();
         assert_eq!(ends, [false, false, true]);
+    }
+
+    #[test]
+    fn changes_of_different_seconds_are_not_merged() {
+        let pairs = Arc::new(vec![(keys::inode(1, 2).to_bytes(), None)]);
+        let changes = [(7, 100), (8, 100), (9, 101)].map(|(index, time)| Change { index, time, pairs: pairs.clone() });
+        let frames = frames_by_second(1, &changes);
+        let seen: Vec<_> = frames.iter().map(|frame| (frame.index, frame.state_time, frame.is_end)).collect();
+        assert_eq!(seen, [(8, 100, true), (9, 101, true)]);
     }
 }

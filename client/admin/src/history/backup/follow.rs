@@ -29,6 +29,8 @@ const HEARTBEAT: Duration = Duration::from_secs(10);
 const OWNER_HEARTBEATS: u64 = 6;
 /// Least time between two checks that the backup exists, unless another job has pruned.
 const EXISTENCE_PAUSE: Duration = Duration::from_secs(300);
+/// A job that is stopped waits so long for the cluster to take a heartbeat.
+const LAST_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 impl Job {
@@ -200,6 +202,7 @@ async fn follow(
         saved_until: Cell::new(backup.made),
         newest_state: Cell::new(backup.made),
         has_appended: Cell::new(false),
+        report_now: Notify::new(),
     };
     primary.queue(release);
     let start = LogPosition { index: backup.log_index, time_ms: backup.made * 1000 };
@@ -235,6 +238,8 @@ struct Primary<'a> {
     newest_state: Cell<i64>,
     /// Changes were written since the last check that the backup exists.
     has_appended: Cell<bool>,
+    /// Requests a heartbeat before the next regular one.
+    report_now: Notify,
 }
 
 impl Primary<'_> {
@@ -278,12 +283,10 @@ impl Primary<'_> {
         }
     }
 
-    /// Lets checks notice the loss of the last changes. The job's next backup may have pruned this one already.
+    /// Lets checks notice the loss of the last changes, and tells readers that they need not wait for them. The job's
+    /// next backup may have pruned this one already.
     async fn report_last_changes(&self) -> Result<(), ClientError> {
         let Primary { backups, backup, .. } = self;
-        if self.newest_state.get() == backup.made {
-            return Ok(());
-        }
         backups.store.head(&format!("{}/{MANIFEST}", backup.name())).await?;
         self.send_heartbeat().await
     }
@@ -292,6 +295,14 @@ impl Primary<'_> {
         let followed = Some(self.saved_until.get());
         let newest_state = Some(self.newest_state.get());
         self.job.update_custody(pb::NoteCustodyOp { followed, newest_state, ..Default::default() }).await
+    }
+
+    /// Reports saved changes at once, because `undo` may be waiting for them. Never returns.
+    async fn report_changes(&self) {
+        loop {
+            self.report_now.notified().await;
+            let _ = self.send_heartbeat().await;
+        }
     }
 
     /// Reports the time until which changes are saved, and looks for another owner. Never returns.
@@ -319,14 +330,22 @@ impl Destination for Primary<'_> {
         reached: LogPosition,
     ) -> Result<(), ClientError> {
         let has_changes = !changes.is_empty();
-        let time = self.job.now().max(reached.time_ms / 1000);
-        writer.append(changes, time).await?;
+        let time = writer.append(changes, reached).await?;
         if has_changes {
             self.newest_state.set(time);
             self.has_appended.set(true);
         }
-        self.saved_until.set(reached.time_ms / 1000);
+        let saved_before = self.saved_until.replace(reached.time_ms / 1000);
+        // Heartbeats go on until one has reported the whole second of the last change.
+        if saved_before <= self.newest_state.get() {
+            self.report_now.notify_one();
+        }
         Ok(())
+    }
+
+    async fn final_index(&self) -> Option<u64> {
+        let _ = tokio::time::timeout(LAST_HEARTBEAT_TIMEOUT, self.send_heartbeat()).await;
+        None
     }
 
     async fn renew(&self) -> Result<bool, ClientError> {
@@ -361,6 +380,6 @@ impl Destination for Primary<'_> {
             self.job.until_storage_changed(&self.storage, &self.rotation).await;
             self.due.notify_one();
         };
-        tokio::join!(watch_settings, self.send_heartbeats());
+        tokio::join!(watch_settings, self.send_heartbeats(), self.report_changes());
     }
 }

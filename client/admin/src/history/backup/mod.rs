@@ -31,6 +31,7 @@ use crate::volume::objects::marker;
 use crate::volume::storage::BucketOptions;
 use crate::{Operator, upkeep};
 use clock::{Clock, Seconds};
+use holdfast_backups::completeness;
 use holdfast_backups::holds::PINNED_UNTIL;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
@@ -51,7 +52,7 @@ use holdfast_blocks::replica::named;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
-use store::{Backups, History, Stored, chosen_keys, locate};
+use store::{Backups, History, Sequence, Stored, chosen_keys, locate};
 use tonic::Streaming;
 use unfinished::Bucket;
 
@@ -282,6 +283,7 @@ impl Job {
     ) -> Result<NewBackup, ClientError> {
         let request =
             pb::DumpRequest { volume: settings.name.clone(), follow, positions: follow, ..Default::default() };
+        let custody = self.status_now().await?.custody.unwrap_or_default();
         let mut deleted = DeletedSlices::new();
         let on_frame = |frame: &mut pb::DumpFrame| {
             frame.pairs.iter().for_each(|pair| deleted.take(pair));
@@ -301,6 +303,7 @@ impl Job {
             written => written?,
         };
         let contents = self.catalog(settings).reconcile(backups, guard, Some(&backup)).await?;
+        self.mark_previous(backups, &contents.survey.stored, &backup, &custody).await;
         let mut plan = self.plan(contents, guard, Bucket::Primary(backups)).await?;
         plan.set_newest_index(&backup);
         self.prune(&mut plan, backups, settings, &backup, deleted.bytes).await?;
@@ -308,6 +311,18 @@ impl Job {
         let release = Release::after(&plan, deleted);
         let pruning = plan.finish(&backup);
         Ok(NewBackup { backup, kept, changes, release, pruning })
+    }
+
+    /// Writes into the previous backup how far its job had followed the log, because a killed job leaves no mark. The
+    /// cluster is about to forget that time. `custody` is from before the backup `new` began.
+    async fn mark_previous(&self, backups: &Backups, all: &[Stored], new: &Backup, custody: &pb::Custody) {
+        let is_earlier = |stored: &&Stored| stored.backup.uuid == new.uuid && stored.backup.made < new.made;
+        let mut earlier: Vec<Stored> = all.iter().filter(is_earlier).cloned().collect();
+        let Some(previous) = completeness::confirm(&mut earlier, custody, &self.cluster) else { return };
+        let at = Sequence { time: previous.complete_until(), number: previous.changes.usable.len() as u64 };
+        if let Err(error) = backups.mark_complete(&previous.backup, at).await {
+            tracing::warn!(%error, "cannot record how far the backup of {} is complete", previous.backup.made());
+        }
     }
 
     fn catalog<'a>(&'a self, settings: &'a pb::VolumeSettings) -> Catalog<'a> {

@@ -32,7 +32,9 @@ pub(crate) async fn each_piece(
     let mut has_key = true;
     while let Some(frame) = frames.try_next().await? {
         has_key &= frame.is_some();
-        for pair in frame.unwrap_or_default().pairs {
+        let frame = frame.unwrap_or_default();
+        let of_earlier_seconds = frame.earlier_seconds.into_iter().flat_map(|second| second.pairs);
+        for pair in frame.pairs.into_iter().chain(of_earlier_seconds) {
             if let Some(piece) = StoredPiece::of(&pair)? {
                 visit(piece)?;
             }

@@ -3,7 +3,7 @@
 
 use super::changes::{Changes, FrameAssembler};
 use super::state::PART_BYTES;
-use super::store::{Backup, Backups, Sequence};
+use super::store::{Backup, Backups, MANIFEST, Sequence};
 use super::{Job, idle};
 use futures::future::{LocalBoxFuture, join};
 use futures::{FutureExt, StreamExt, TryStreamExt};
@@ -27,6 +27,8 @@ const DRAIN_IDLE: Duration = Duration::from_secs(1);
 const CHANGES_BYTES_MIN: u64 = 64 << 20;
 /// A long pruning must not hold up the next backup.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(3600);
+/// A job that ends waits so long for the store to take its mark.
+const MARK_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(20);
 
 /// The bucket that gets the changes. The default methods suit the primary bucket, which has all objects already.
@@ -53,10 +55,8 @@ pub(super) trait Destination {
         reached: LogPosition,
     ) -> Result<(), ClientError>;
 
-    /// The log index that the backup should reach after a stop signal, if it is known.
-    async fn final_index(&self) -> Option<u64> {
-        None
-    }
+    /// Adds a log entry after a stop signal. Returns the log index that the backup should reach, if it is known.
+    async fn final_index(&self) -> Option<u64>;
 
     /// Does the hourly work of an idle volume. False: a new backup is needed after all.
     async fn renew(&self) -> Result<bool, ClientError>;
@@ -68,6 +68,7 @@ pub(super) trait Destination {
 /// State that the receiving half and the writing half of the loop share.
 struct Follower<'a, D> {
     destination: &'a D,
+    job: &'a Job,
     /// Changes whose objects are copied, and that are not written yet.
     pending: RefCell<Changes>,
     /// The written and the pending changes are all changes up to this position.
@@ -101,6 +102,7 @@ pub(super) async fn follow(
 ) -> Result<(), ClientError> {
     let follower = Follower {
         destination,
+        job: writer.job,
         pending: RefCell::default(),
         reached: Cell::new(start),
         last_active: Cell::new(Instant::now()),
@@ -110,13 +112,14 @@ pub(super) async fn follow(
         is_stamp_due: Cell::new(false),
     };
     let due = writer.due;
+    let made = writer.backup.made;
     let receive = async {
         let hourly = follower.renew_while_idle().map(|()| due.notify_one());
         let background = Box::pin(join(destination.run_background(), hourly)).then(|_| std::future::pending());
         let received = tokio::select! {
             // After a long write, frames that have arrived must count before the stream is taken for idle.
             biased;
-            received = follower.receive(frames) => received,
+            received = follower.receive(frames, made) => received,
             () = follower.drain_after(stop) => Ok(()),
             never = background => never,
         };
@@ -130,7 +133,8 @@ pub(super) async fn follow(
 }
 
 impl<D: Destination> Follower<'_, D> {
-    async fn receive(&self, frames: Streaming<pb::DumpFrame>) -> Result<(), ClientError> {
+    /// `made`: the time of the full backup.
+    async fn receive(&self, frames: Streaming<pb::DumpFrame>, made: i64) -> Result<(), ClientError> {
         let frames =
             futures::stream::unfold(frames, |mut frames| async { Some((self.next_frame(&mut frames).await, frames)) });
         let copy = |next: Result<pb::DumpFrame, ClientError>| {
@@ -143,7 +147,11 @@ impl<D: Destination> Follower<'_, D> {
         };
         let mut copied = pin!(frames.map(copy).buffered(FRAMES_MAX));
         let mut assembler = FrameAssembler::default();
+        let mut second = made;
         while let Some(mut frame) = copied.try_next().await? {
+            // Readers rely on ascending times, also if the cluster's clock is set back.
+            second = second.max(self.second_of(&frame));
+            frame.state_time = second;
             self.destination.accept(&mut frame);
             self.has_changed.update(|before| before || idle::changes_files(&frame));
             match frame.reached {
@@ -159,6 +167,17 @@ impl<D: Destination> Follower<'_, D> {
             }
         }
         Ok(())
+    }
+
+    /// The second that the log has reached with a frame. 0: the frame does not say.
+    fn second_of(&self, frame: &pb::DumpFrame) -> i64 {
+        let has_changes = !frame.pairs.is_empty() || !frame.removed.is_empty();
+        match frame.reached {
+            Some(reached) => reached.time_ms / 1000,
+            // During an upgrade, a node of version 0.9 sends changes without their time.
+            None if has_changes && frame.state_time == 0 => self.job.now(),
+            None => frame.state_time,
+        }
     }
 
     /// Returns when a new backup is due.
@@ -212,11 +231,14 @@ impl<D: Destination> Follower<'_, D> {
             if !is_urgent && writer.defers(&self.pending.borrow()) {
                 continue;
             }
-            self.destination.save(&mut writer, self.pending.take(), self.reached.get()).await?;
+            let reached = self.reached.get();
+            self.destination.save(&mut writer, self.pending.take(), reached).await?;
             if writer.stamps {
                 self.is_stamp_due.set(false);
             }
             if is_last {
+                // Without the mark, readers take the idle time at the backup's end for a gap. No change is lost.
+                let _ = timeout(MARK_TIMEOUT, writer.mark_complete(reached)).await;
                 return Ok(());
             }
         }
@@ -225,9 +247,12 @@ impl<D: Destination> Follower<'_, D> {
     /// Returns after `stop`, once the changes that were committed before it have arrived.
     async fn drain_after(&self, stop: &Notify) {
         stop.notified().await;
-        self.last_active.set(Instant::now());
         let drained = async {
-            match self.destination.final_index().await {
+            // The final log entry then shows that the backup has all of the second in which the job was stopped.
+            self.job.clock.wait_until_after(self.job.now()).await;
+            let final_index = self.destination.final_index().await;
+            self.last_active.set(Instant::now());
+            match final_index {
                 Some(index) => until(|| self.reached.get().index >= index).await,
                 None => until(|| self.last_active.get().elapsed() >= DRAIN_IDLE).await,
             }
@@ -241,8 +266,7 @@ impl<D: Destination> Follower<'_, D> {
 pub(super) struct ChangeWriter<'a> {
     backups: &'a Backups,
     backup: &'a Backup,
-    /// The cluster id, which is stored with the settings.
-    cluster: &'a str,
+    job: &'a Job,
     /// Requests a new full backup.
     due: &'a Notify,
     /// Objects with settings so far. The full backup has written the first one.
@@ -253,7 +277,8 @@ pub(super) struct ChangeWriter<'a> {
     bytes: u64,
     /// The volume's least time between two objects with changes.
     interval_s: u64,
-    is_marked_deferred: bool,
+    /// The time in the name of the last object with changes, or of the backup.
+    last_time: i64,
     last_write: Option<Instant>,
     /// An object is written even if there are no changes.
     stamps: bool,
@@ -270,13 +295,13 @@ impl<'a> ChangeWriter<'a> {
         ChangeWriter {
             backups,
             backup,
-            cluster: &job.cluster,
+            job,
             due,
             settings_count: 1,
             changes_count: 0,
             bytes: 0,
             interval_s,
-            is_marked_deferred: false,
+            last_time: backup.made,
             last_write: None,
             stamps: false,
         }
@@ -288,29 +313,44 @@ impl<'a> ChangeWriter<'a> {
         !changes.is_empty() && changes.settings.is_none() && self.last_write.is_some_and(|at| at.elapsed() < interval)
     }
 
-    /// `time` is that of the state which the changes lead to, in seconds since 1970.
-    pub async fn append(&mut self, mut changes: Changes, time: i64) -> Result<(), ClientError> {
-        if self.interval_s > 0 && !self.is_marked_deferred {
-            self.backups.mark_deferred(self.backup).await?;
-            self.is_marked_deferred = true;
-        }
+    /// Writes the changes up to the position `reached`. Returns the time of the backup's newest object with changes.
+    pub async fn append(&mut self, mut changes: Changes, reached: LogPosition) -> Result<i64, ClientError> {
         if let Some(settings) = changes.settings.take() {
             self.interval_s = settings.volume.as_ref().map_or(0, |volume| volume.backup_interval_s);
-            let settings = pb::BackupSettings { cluster: self.cluster.to_owned(), ..settings };
-            self.backups.add_settings(self.backup, Sequence { time, number: self.settings_count }, settings).await?;
+            let settings = pb::BackupSettings { cluster: self.job.cluster.clone(), ..settings };
+            let at = Sequence { time: self.job.now(), number: self.settings_count };
+            self.backups.add_settings(self.backup, at, settings).await?;
             self.settings_count += 1;
         }
         if changes.is_empty() && !self.stamps {
-            return Ok(());
+            return Ok(self.last_time);
+        }
+        // The name comes from the log, because the job's own time says nothing about what it has received.
+        let mut time = self.last_time.max(changes.time().unwrap_or(0));
+        if self.stamps {
+            time = time.max(reached.time_ms / 1000);
         }
         self.last_write = Some(Instant::now());
         self.backups.add_changes(self.backup, Sequence { time, number: self.changes_count }, &changes).await?;
+        self.last_time = time;
         self.changes_count += 1;
         self.bytes += changes.bytes() as u64;
         if self.bytes > self.backup.bytes.max(CHANGES_BYTES_MIN) {
             self.due.notify_one();
             self.bytes = 0;
         }
-        Ok(())
+        Ok(time)
+    }
+
+    /// Records that nothing has changed between the last object and the position `reached`.
+    async fn mark_complete(&self, reached: LogPosition) -> Result<(), ClientError> {
+        // More changes may come in the second of the position.
+        let time = reached.time_ms / 1000 - 1;
+        if time <= self.last_time {
+            return Ok(());
+        }
+        // The job's next backup may have pruned this one already.
+        self.backups.store.head(&format!("{}/{MANIFEST}", self.backup.name())).await?;
+        self.backups.mark_complete(self.backup, Sequence { time, number: self.changes_count }).await
     }
 }

@@ -120,7 +120,7 @@ impl Lineage<'_> {
         is_beside: bool,
     ) -> Result<(), ClientError> {
         let chosen = preference.narrow(all, at);
-        let state_of = |stored: &Stored| (stored.backup.made <= at).then(|| stored.backup.until().min(at));
+        let state_of = |stored: &Stored| (stored.backup.made <= at).then(|| stored.complete_until().min(at));
         let Some(own) = chosen.iter().max_by_key(|stored| state_of(stored)) else { return Ok(()) };
         let others = all.iter().filter(|stored| chosen.iter().all(|own| own.history.cluster != stored.history.cluster));
         let Some(rival) = others.filter(|other| state_of(other) > state_of(own)).max_by_key(|other| state_of(other))

@@ -23,6 +23,7 @@ use crate::volume::storage::BucketOptions;
 use crate::volume::{owner, waiting};
 use crate::{Operator, time, upkeep};
 use holdfast_backups::choice;
+use holdfast_backups::completeness;
 use holdfast_backups::damaged::DamagedObjects;
 use holdfast_backups::store::{Backup, Backups, Stored, load_keys, locate};
 use holdfast_backups::survey::{Survey, warn_of_lost_state};
@@ -34,6 +35,7 @@ use holdfast_meta::config::MetaConfig;
 use holdfast_meta::upkeep::Upkeep;
 use holdfast_proto::limits::volume_name_ok;
 use holdfast_proto::{FsErrno, pb};
+use holdfast_volume::layers::saved::wait_until_saved;
 use keys::Keys;
 use lineage::Lineage;
 use source::Source;
@@ -255,9 +257,12 @@ fn choose(
     name: &str,
     lineage: &Lineage<'_>,
 ) -> Result<choice::Choice, ClientError> {
-    let Lineage { request, operator, custody, .. } = *lineage;
+    let Lineage { meta, request, operator, custody, .. } = *lineage;
     if !request.incomplete {
         lineage::prefer_complete(&mut all, request.at.unwrap_or(i64::MAX), operator);
+    }
+    if let Some(custody) = custody {
+        completeness::confirm(&mut all, custody, &meta.cluster_id());
     }
     let mut choice = choice::choose(&all, name, request.at)?;
     survey.review(&mut choice, request.at, operator);
@@ -266,7 +271,8 @@ fn choose(
     }
     match &choice.damage {
         Some(damage) if request.incomplete => operator.remark(&format!("warning: {damage}, so later changes are lost")),
-        _ => choice.refuse_damage()?,
+        Some(_) => choice.refuse_damage()?,
+        None => choice.refuse_unsaved()?,
     }
     Ok(choice)
 }
@@ -330,6 +336,7 @@ async fn origin(
     let there = meta.volume(name).await.map_err(|error| {
         ClientError::Failed(format!("{error}; if the volume is lost, name its bucket: --storage and --bucket"))
     })?;
+    let there = wait_until_saved(meta, there, request.at, operator).await?;
     let settings = there.settings.unwrap_or_default();
     let storage = settings.storage.clone().unwrap_or_default();
     let custody = there.custody.unwrap_or_default();

@@ -26,7 +26,7 @@ impl<'a> State<'a> {
         choice: &'a Choice,
         progress: Box<dyn Stage>,
     ) -> Result<State<'a>, ClientError> {
-        let (backup, changes) = (&choice.backup, backups.changes(&choice.changes).await?);
+        let (backup, changes) = (&choice.backup, backups.changes(&choice.changes, choice.time).await?);
         Ok(State { backups, backup, parts: &backup.parts, pairs: VecDeque::new(), changes, progress })
     }
 

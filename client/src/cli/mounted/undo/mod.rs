@@ -56,7 +56,7 @@ pub struct Args {
     /// A file or directory on a mount; it may be gone
     #[arg(value_name = "PATH")]
     path: PathBuf,
-    /// The moment, e.g. 09:00, '2 hours ago' or '2026-12-14 18:00'
+    /// The moment, e.g. 09:00, 'yesterday 18:00', '2 hours ago' or '2026-12-14 18:00'
     #[arg(long, value_name = "TIME")]
     at: String,
     /// Put that state at this new path on the same mount, and leave PATH as it is
@@ -90,6 +90,14 @@ struct Run<'a> {
 /// # Errors
 /// Failed, with the last path that is not as it was.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
+    // The state of the second in a snapshot's name may differ from the snapshot.
+    if time::names_snapshot(&args.at) {
+        return Err(ClientError::Usage(format!(
+            "--at {} names a snapshot, and undo reads only backups: copy the files out of the snapshot with `cp -a`, \
+             or give a time such as '2026-12-14 18:00'",
+            quote(&args.at)
+        )));
+    }
     let at = time::parse(&args.at)?;
     if at > time::now() {
         return Err(ClientError::Usage(format!("--at {} is in the future", time::show(at))));

@@ -90,7 +90,7 @@ impl Destination for Replica<'_> {
     ) -> Result<(), ClientError> {
         // Read before the write, because later frames change the count meanwhile.
         let lacking = self.pass.transfer.lacking_count();
-        writer.append(changes, (reached.time_ms + self.pass.clock_ahead_ms) / 1000).await?;
+        writer.append(changes, reached).await?;
         if !self.is_outdated.get() {
             self.pass.advance(reached, lacking);
         }

@@ -48,8 +48,6 @@ pub struct SyncPass<'a> {
     pub transfer: Transfer<'a>,
     /// Each heartbeat reports this.
     pub progress: Rc<Cell<PassProgress>>,
-    /// How far the job's clock, which names the backups, is ahead of the times in the log.
-    pub clock_ahead_ms: i64,
     replica: pb::Replica,
     /// The pins when the pass began.
     pins: Pins,
@@ -99,7 +97,6 @@ impl<'a> SyncPass<'a> {
         in_flight: &'a InFlightLimit,
     ) -> Result<SyncPass<'a>, ClientError> {
         let progress = heartbeats.begin_pass(&*job.operator).await?;
-        let clock_ahead_ms = job.clock.now_ms() - progress.get().position.time_ms;
         let status = job.status_now().await?;
         let replica = named(&status, &heartbeats.replica.name)?.clone();
         let settings = status.settings.unwrap_or_default();
@@ -133,7 +130,6 @@ impl<'a> SyncPass<'a> {
             backups,
             transfer,
             progress,
-            clock_ahead_ms,
             replica,
             pins: Pins::fetch(job).await?,
             copied_pins: RefCell::default(),
