@@ -1,5 +1,6 @@
 //! inotify(7) reports the changes that are made through the watched mount.
 
+use holdfast_tests::scene::Scene;
 use holdfast_tests::shared;
 use std::ffi::CString;
 use std::fs::{self, File};
@@ -56,4 +57,35 @@ fn a_watcher_sees_the_changes_of_its_own_mount() {
         (libc::IN_DELETE, "new"),
     ];
     assert_eq!(events(watcher), expected.map(|(mask, name)| (mask, name.to_owned())));
+}
+
+/// A watcher such as Watchman looks at each name for which it gets an event.
+#[test]
+fn a_watcher_hears_of_the_tops_that_commands_add_and_remove() {
+    let mut scene = Scene::start("--trash-days 1");
+    scene.mount("");
+    scene.sh(
+        "cd $A; mkdir -p d/{tree,old-tree,emptied}; cd d; touch file old-file {tree,old-tree,emptied}/f; ln -s file link
+        holdfast clone --read-only tree old-snapshot; rm -r old-file old-tree emptied/f",
+    );
+    let cases = [
+        ("untrash old-file", "", "old-file"),
+        ("untrash old-tree", "", "old-tree"),
+        ("untrash emptied", "emptied", "f"),
+        ("clone file copy", "", "copy"),
+        ("clone --read-only tree snapshot", "", "snapshot"),
+        ("rmr file", "", "file"),
+        ("rmr link", "", "link"),
+        ("rmr tree", "", "tree"),
+        ("rmr old-snapshot", "", "old-snapshot"),
+    ];
+    for (command, dir, name) in cases {
+        let mask = libc::IN_CREATE | libc::IN_DELETE | libc::IN_ATTRIB | libc::IN_EXCL_UNLINK;
+        let watcher = watch(&scene.mounts[0].path("d").join(dir), mask);
+
+        scene.sh(&format!("cd $A/d; holdfast {command}"));
+
+        let events = events(watcher);
+        assert!(events.iter().any(|(_, changed)| changed == name), "{command}: {events:?}");
+    }
 }

@@ -3,7 +3,7 @@
 use holdfast_common::error::ClientError;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_daemon::{journal, machine};
-use holdfast_fuse::mount::table;
+use holdfast_fuse::table;
 use holdfast_meta::url::MetaUrl;
 use holdfast_proto::limits::volume_name_ok;
 use std::path::Path;

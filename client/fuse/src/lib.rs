@@ -6,6 +6,5 @@ pub mod adapter;
 pub mod control;
 pub mod keeper;
 pub mod mount;
+pub mod table;
 pub mod time_limits;
-
-pub use mount::table;

@@ -10,7 +10,7 @@ use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_flags::mount_point;
 use holdfast_fuse::control;
-use holdfast_fuse::mount::table;
+use holdfast_fuse::table;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::url::MetaUrl;
 use holdfast_proto::{FsErrno, pb};

@@ -7,7 +7,7 @@ const GROUPS: [(&str, &str); 9] = [
     ("get started", "init invite join doctor status mount umount undo snapshot replica"),
     ("manage volumes", "format volumes usage config quota destroy"),
     ("mount and serve", "attach detach remount warmup cache proxy gateway webdav csi"),
-    ("work with files", "clone diff untrash rmr summary info compact watch"),
+    ("work with files", "clone diff versions untrash rmr summary info compact watch"),
     ("keep data safe", "upkeep backup restore fsck gc owner"),
     ("move data in and out", "import export dump load"),
     ("run a cluster", "cluster machines leave setup cert renew access token keys"),

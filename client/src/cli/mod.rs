@@ -112,6 +112,8 @@ enum Command {
     Undo(mounted::undo::Args),
     /// Bring back from the trash what was removed
     Untrash(mounted::untrash::Args),
+    /// List the earlier versions of a file, with the commands that bring them back
+    Versions(mounted::versions::Args),
     /// Show the size of a tree, and of its largest parts
     Summary(mounted::summary::Args),
     /// Show what takes the space of a volume and of its bucket, and who has the most
@@ -239,6 +241,7 @@ impl Command {
             Command::Watch(args) => volumes::watch::run(args),
             Command::Rmr(args) => mounted::rmr::run(&args),
             Command::Undo(args) => mounted::undo::run(&args),
+            Command::Versions(args) => mounted::versions::run(&args),
             Command::Untrash(args) => mounted::untrash::run(&args),
             Command::Summary(args) => mounted::summary::run(&args),
             Command::Usage(args) => volumes::usage::run(&args),

@@ -36,6 +36,14 @@ impl Operator for Terminal {
 pub struct Shown(ProgressBar);
 
 impl Shown {
+    pub fn spinner(what: &'static str) -> Shown {
+        Shown(spinner(what))
+    }
+
+    pub fn bar(&self) -> &ProgressBar {
+        &self.0
+    }
+
     /// A bar of `len` steps, in a style of indicatif.
     pub fn styled(len: usize, template: &str) -> Shown {
         let bar = ProgressBar::new(len as u64);
@@ -69,6 +77,16 @@ impl holdfast_bench::Progress for Shown {
 
     fn remark(&self, line: &str) {
         self.0.suspend(|| Terminal.remark(line));
+    }
+}
+
+impl holdfast_trees::progress::Progress for Shown {
+    fn set_message(&self, message: String) {
+        self.0.set_message(message);
+    }
+
+    fn advance(&self, count: u64) {
+        self.0.inc(count);
     }
 }
 

@@ -154,7 +154,7 @@ impl<M: MetaApi> Vfs<M> {
         Arc::new(Vfs {
             internal: Internal::new(notes.clone()),
             subscribers: Subscribers::default(),
-            tree_walks: tree_walks::TreeWalks::new(),
+            tree_walks: tree_walks::TreeWalks::default(),
             file_uses: FileUses::new(inodes.clone(), files.clone()),
             moments: moments::Moments::new(),
             removers: Default::default(),

@@ -7,7 +7,7 @@ mod remedy;
 pub mod volume;
 
 pub use kind::Kind;
-pub use remedy::{Command, Remedy, quote};
+pub use remedy::{Command, Remedy, quote, quote_path};
 
 use crate::nodes::{self, NodeView};
 use holdfast_proto::pb;

@@ -86,3 +86,8 @@ pub fn quote(word: &str) -> String {
     }
     format!("'{}'", word.replace('\'', r"'\''"))
 }
+
+/// As `quote`, for a path, which need not be UTF-8.
+pub fn quote_path(path: &std::path::Path) -> String {
+    path.to_str().map_or_else(|| format!("$'{}'", path.as_os_str().as_encoded_bytes().escape_ascii()), quote)
+}

@@ -60,6 +60,7 @@ pub(super) fn of(
         nlink: inode.nlink,
         data_version: inode.data_version,
         ticket: 0,
+        snapshot_ino: 0,
         dir: 0,
     })
 }

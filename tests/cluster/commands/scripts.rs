@@ -38,6 +38,7 @@ reads info $M/team/data
 reads summary $M
 reads usage $M
 reads who $M/team/data
+reads versions $M/team/data
 reads quota mine $M/team
 changes config vol --snapshot-dir $M/team --snapshot-every 1d --snapshot-keep 2
 reads warmup $M/team

@@ -11,5 +11,8 @@ pub mod trash;
 pub mod trash_exemptions;
 mod undo;
 mod undo_access;
+mod undo_consent;
+mod undo_inodes;
 mod undo_shares;
 pub mod untrash;
+mod versions;

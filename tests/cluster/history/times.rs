@@ -24,11 +24,9 @@ fn undo_does_not_take_the_name_of_a_snapshot_for_a_time() {
         "{FUNCTIONS}{}",
         r#"
         save; echo result >$H/f; holdfast snapshot $H --label step
-        for path in "$H"/.snapshots/*; do
-            for text in $path ${path##*/} ${path##*/step-}; do
-                fails 2 holdfast undo $H --at $text --yes; says 'names a snapshot'; says 'cp -a'
-            done
-        done
+        name=$(ls $H/.snapshots); echo spoilt >$H/f
+        fails 2 holdfast undo $H --at ${name#step-} --yes; says 'has no such snapshot'
+        holdfast undo $H --at $name --yes
         [ $(cat $H/f) = result ]
         "#
     ));

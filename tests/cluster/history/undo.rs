@@ -135,16 +135,17 @@ fn git_works_after_untrash_and_links_keep_no_flag() {
 }
 
 #[test]
-fn a_killed_undo_leaves_whole_files_and_its_repetition_no_trace() {
+fn a_killed_undo_leaves_new_files_whole_and_its_repetition_no_trace() {
     scene("").sh(&format!(
         "{FUNCTIONS}{}",
         r#"
         mkdir then now; for n in {1..100}; do head -c 100k /dev/urandom >then/$n; head -c 90k /dev/urandom >now/$n; done
-        cp -r then $H/d; save; cp now/* $H/d
+        cp -r then $H/d; save; cp now/* $H/d; for n in {1..50}; do cp --remove-destination now/$n $H/d; done
+        rm $A/.trash/*/*
         holdfast undo $H/d --at $AT --yes &
         until [ -n "$(find $H/d -name '[0-9]*' -size 100k)" ]; do :; done
         kill -9 $! || true; wait $! || true
-        for n in {1..100}; do cmp -s then/$n $H/d/$n || cmp now/$n $H/d/$n; done
+        for n in {1..50}; do cmp -s then/$n $H/d/$n || cmp now/$n $H/d/$n; done
         holdfast undo $H/d --at $AT --yes; diff -r then $H/d
         "#
     ));

@@ -18,6 +18,7 @@ import subprocess
 import sys
 import time
 from collections import Counter
+from pathlib import Path
 
 # The first group is the primary one.
 GROUPS = {0: [0], 4001: [4001, 50], 4002: [4002, 50], 4003: [4003]}
@@ -276,13 +277,40 @@ def judge_undo_beside(user, at, then):
     outcomes["refused"] += len(whole) - len(wanted)
 
 
+def stored_bytes():
+    objects = Path(os.environ["BUCKET"]).glob("vol*/chunks/**/*")
+    return sum(path.stat().st_size for path in objects if path.is_file())
+
+
+def judge_inodes(part, past, before, growth):
+    """A file that was only renamed is renamed back, and only the data of the others is stored again."""
+
+    def version(about):
+        return about.st_ino, about.st_size, about.st_mtime_ns, about.st_mode
+
+    def of_part(statuses):
+        return {name: about for name, about in statuses.items() if part in (".", name.split("/")[0])}
+
+    kept = {version(about) for about in of_part(before).values()}
+    files = {name: about for name, about in of_part(past).items() if stat.S_ISREG(about.st_mode)}
+    after = {version(about) for about in inodes().values()}
+    for name, about in files.items():
+        had_copy = name in before and version(before[name])[1:] == version(about)[1:]
+        if version(about) in kept and not had_copy:
+            require(version(about) in after, f"undo has replaced {name}, which was only renamed")
+    changed = sum(about.st_size + 4096 for about in files.values() if version(about) not in kept)
+    require(growth <= changed, f"undo has stored {growth} bytes, and only {changed} have changed")
+
+
 def judge_undo(user, part, at, then):
     """For a tree that the user may change whole. The printed command must lead back."""
     path, present = os.path.normpath(f"{tree}/{part}"), save()[1]
     before = describe(f"{present}/{part}")
     foreseen = holdfast(user, "undo", path, "--at", at, "--dry-run")[1]
     compare("undo --dry-run", describe(path), before)
-    code, said = holdfast(user, "undo", path, "--at", at)
+    inodes_before, stored_before = inodes(), stored_bytes()
+    code, said = holdfast(user, "undo", path, "--at", at, "--yes")
+    judge_inodes(part, inodes_then[then], inodes_before, stored_bytes() - stored_before)
     compare("undo", describe(path), describe(f"{then}/{part}"))
     require(code == 0 and said["changes"] == foreseen["changes"], f"undo says {said} after {foreseen}")
     require(not holdfast(user, "undo", path, "--at", at)[1]["changed"], "undo changes something twice")
@@ -293,15 +321,19 @@ def judge_undo(user, part, at, then):
 
 
 def judge_undo_in_part(user, at, then):
-    """Each name has what it had, or what the user may get of that moment."""
+    """Each name has what the tree had, or what the user may get of that moment. The way back still works."""
     before, could_read = only(CONTENT, describe(tree)), only(CONTENT, describe_past(then, user))
-    holdfast(user, "undo", tree, "--at", at, "--yes")
+    present = describe(save()[1])
+    said = holdfast(user, "undo", tree, "--at", at, "--yes")[1]
     after = only(CONTENT, describe(tree))
     for name, entry in after.items():
-        require(entry in (before.get(name), could_read.get(name)), f"leak: {user} has made {name} {entry}")
+        require(entry in (*before.values(), could_read.get(name)), f"leak: {user} has made {name} {entry}")
     for name in (name for name in before if name.split("/")[0] in {str(other) for other in USERS if other != user}):
         # The home itself is closed to her. Directories in it may be open.
         require(name.count("/") != 1 or name in after, f"undo has removed {name} for {user}")
+    if said["changed"]:
+        require(holdfast(0, *shlex.split(said["undo_command"])[1:], "--yes")[0] == 0, "no way back after a failure")
+    compare("the way back after a failure", describe(tree), present)
 
 
 def main():

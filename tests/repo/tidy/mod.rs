@@ -306,7 +306,8 @@ fn the_owners_of_unsaved_data_have_no_public_field() {
 #[test]
 fn the_work_of_commands_neither_reads_arguments_nor_prints() {
     let mut complaints = Vec::new();
-    let is_work = |source: &&Source| ["client/admin/", "client/bench/"].iter().any(|dir| source.path.starts_with(dir));
+    let dirs = ["client/admin/", "client/bench/", "client/trees/"];
+    let is_work = |source: &&Source| dirs.iter().any(|dir| source.path.starts_with(dir));
     for source in sources().iter().filter(is_work) {
         for (number, line) in source.code() {
             let words = ["clap::", "indicatif::", "print!", "println!", "io::stdout", "io::stderr"];
@@ -321,7 +322,15 @@ fn the_work_of_commands_neither_reads_arguments_nor_prints() {
 /// `Path::display` passes line breaks and the escapes of terminals on. An installation refuses such directories.
 #[test]
 fn commands_and_mounts_print_paths_through_printable() {
-    let dirs = ["client/src/", "client/admin/", "client/bench/", "client/flags/", "client/fuse/", "client/mount/"];
+    let dirs = [
+        "client/src/",
+        "client/admin/",
+        "client/bench/",
+        "client/flags/",
+        "client/fuse/",
+        "client/mount/",
+        "client/trees/",
+    ];
     let mut sources = sources();
     sources.retain(|source| dirs.iter().any(|dir| source.path.starts_with(dir)));
     sources.retain(|source| !source.is_test() && !source.path.starts_with("client/admin/src/installation/"));

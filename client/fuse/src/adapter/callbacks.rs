@@ -576,6 +576,9 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         kills_sgid: bool,
         reply: ReplyEmpty,
     ) {
+        if name.as_bytes() == control::EVENT_XATTR.to_bytes() {
+            return reply.ok();
+        }
         if name.as_bytes() == control::PERMIT_XATTR.to_bytes() {
             let number = value.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
             self.permits.give(self.ino(ino), number);

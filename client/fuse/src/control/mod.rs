@@ -8,11 +8,14 @@ mod call;
 pub(crate) mod pages;
 pub(crate) mod requests;
 mod walk;
+mod watchers;
 
 pub(crate) use call::{IOCTL, PERMIT_XATTR};
 pub use call::{REQUEST_BYTES_MAX, call, call_with_source, is_too_old};
 pub use requests::Request;
 pub use walk::Walk;
+pub(crate) use watchers::EVENT_XATTR;
+pub use watchers::WatchedName;
 
 use std::ffi::{CStr, CString};
 use std::io;

@@ -3,7 +3,8 @@
 use super::channel::{Channel, Kind, Word};
 use super::held::{self, Held};
 use crate::control;
-use crate::mount::{ask, hand_over, table, verdict};
+use crate::mount::{ask, hand_over, verdict};
+use crate::table;
 use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_daemon::printable::AsPrintable;
 use std::ffi::OsString;

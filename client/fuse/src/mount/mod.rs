@@ -12,7 +12,6 @@ mod kernel_support;
 pub mod options;
 pub mod process;
 pub mod scope;
-pub mod table;
 mod turn;
 pub mod verdict;
 
@@ -26,6 +25,7 @@ use crate::adapter::reply::InoMap;
 use crate::adapter::solo::READERS_COUNT;
 use crate::adapter::view::{CacheTtl, View};
 use crate::adapter::{Adapter, idmap};
+use crate::table::{self, SUBTYPE};
 use fuser::{BackgroundSession, Config, InitFlags, MountOption, Session, SessionACL};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::printable::AsPrintable;
@@ -41,8 +41,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-/// The mount table shows the type "fuse.holdfast".
-pub(crate) const SUBTYPE: &str = "holdfast";
 /// mount(8) calls the program by this name.
 pub const HELPER: &str = "mount.holdfast";
 

@@ -1,7 +1,6 @@
 //! `holdfast clone`: copies a tree as it is at one moment, without its data. The mount asks the cluster for it, with
 //! the caller's rights.
 
-use super::files::{failed, open_above};
 use crate::cli::output::Output;
 use crate::cli::terminal::spinner;
 use bytes::Bytes;
@@ -9,6 +8,7 @@ use holdfast_common::error::ClientError;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::control;
 use holdfast_proto::pb;
+use holdfast_trees::files::{failed, open_above};
 use serde_json::json;
 use std::fs::File;
 use std::io;
@@ -62,6 +62,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         let (source, target, why) = (args.source.printable(), args.target.printable(), explain(&error, args.read_only));
         ClientError::Failed(format!("cannot clone {source} to {target}: {why}"))
     })?;
+    control::WatchedName::at(&args.target).send_event();
     let object = json!({ "path": args.target.to_string_lossy(), "entries": count });
     args.output.change(true, object, &format!("{count} files and directories are cloned"));
     Ok(ExitCode::SUCCESS)

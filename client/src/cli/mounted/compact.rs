@@ -1,14 +1,15 @@
 //! `holdfast compact`: rewrites files that random writes have left in many small pieces, place by place. Mounts do the
 //! same by themselves after many writes. The mount that has the file does the work, so no credentials are needed.
 
-use super::entry::Entry;
-use super::files::{self, Failures, failed, is_passed_over, is_unserved};
+use super::failures::Failures;
 use crate::cli::terminal::{bar, spinner};
 use crate::cli::{print_json, print_line};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::control;
 use holdfast_proto::{ROOT_INO, pb};
+use holdfast_trees::entry::Entry;
+use holdfast_trees::files::{self, failed, is_passed_over, is_unserved};
 use nix::sys::statvfs::{FsFlags, Statvfs, statvfs};
 use serde_json::json;
 use std::fs::{self, File, OpenOptions};

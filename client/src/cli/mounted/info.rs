@@ -1,15 +1,15 @@
 //! `holdfast info`: shows the inode, chunks, slices and objects of a file. Asks the mount that has the file, which
 //! another user may have started.
 
-use crate::cli::mounted::summary;
 use crate::cli::{print_json, print_line};
 use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::table;
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::pb;
+use holdfast_trees::progress::Unwatched;
+use holdfast_trees::summary;
 use holdfast_vfs::Device;
-use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use std::fs::Metadata;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -36,7 +36,8 @@ pub struct Args {
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let mut report = report(&args.path)?;
     if args.recursive {
-        let total = summary::total(&args.path, 0, 0, THREADS, false, &ProgressBar::hidden())?;
+        let options = summary::Options { depth: 0, entries_max: 0, threads: THREADS, counts_sources: false };
+        let total = summary::total(&args.path, options, &Unwatched)?;
         report["files"] = total.files.into();
         report["dirs"] = total.dirs.into();
         report["bytes"] = total.bytes.into();

@@ -1,13 +1,13 @@
 //! `holdfast profile`: shows which process asks a mount for what, and how long that takes. It reads the mount's
 //! `.accesslog`, or a copy of it.
 
-use super::files::failed;
 use crate::cli::owner;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
 use holdfast_daemon::printable::{AsPrintable, inert};
 use holdfast_daemon::units;
+use holdfast_trees::files::failed;
 use holdfast_vfs::access_log::Request;
 use holdfast_vfs::internal::{Kind, OWN_LOG};
 use holdfast_vfs::process::Status;

@@ -1,6 +1,5 @@
 //! `holdfast quota mine`: the quotas that limit the caller at a path. It asks the mount, so it needs no certificate.
 
-use super::files::{failed, open_to_ask, unanswered};
 use crate::cli::output::Output;
 use crate::cli::owner::{group_name, user_name};
 use crate::cli::volumes::quota::in_words;
@@ -9,6 +8,7 @@ use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::control;
 use holdfast_proto::account::Account;
 use holdfast_proto::pb;
+use holdfast_trees::files::{failed, open_to_ask, unanswered};
 use serde_json::{Value, json};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
 //! `holdfast rmr`: removes directories with all that is in them. The mount does the work, with the caller's rights.
 
-use super::files::{Failures, failed, open_above};
+use super::failures::Failures;
 use crate::cli::flags::gone::GoneFlag;
 use crate::cli::output::Output;
 use crate::cli::terminal::spinner;
@@ -8,11 +8,13 @@ use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_fuse::control;
 use holdfast_proto::pb;
+use holdfast_trees::files::{failed, open_above};
 use serde_json::json;
+use std::fs::{self, File};
+use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::{fs, io};
 
 const EXAMPLES: &str = "\
 Files go to the trash if the volume has one, as with rm. After Ctrl-C, what is gone stays gone.
@@ -67,9 +69,16 @@ fn remove(path: &Path, removed: &mut impl FnMut(u64)) -> io::Result<()> {
         return Err(io::Error::from_raw_os_error(libc::ENOTDIR));
     }
     let request = pb::RemoveTreeRequest { name: Bytes::copy_from_slice(name) };
+    let top = control::WatchedName::at(path);
+    remove_in(&dir, &request, removed)?;
+    top.send_event();
+    Ok(())
+}
+
+fn remove_in(dir: &File, request: &pb::RemoveTreeRequest, removed: &mut impl FnMut(u64)) -> io::Result<()> {
     let mut was_there = false;
     loop {
-        let pb::RemoveTreeReply { count, is_done } = match control::call(&dir, request.clone()) {
+        let pb::RemoveTreeReply { count, is_done } = match control::call(dir, request.clone()) {
             // Somebody else has removed the rest.
             Err(error) if was_there && error.kind() == io::ErrorKind::NotFound => return Ok(()),
             step => step?,

@@ -4,7 +4,7 @@
 //! descriptor.
 
 use super::clone::{self, explain};
-use super::files::{Failures, failed};
+use super::failures::Failures;
 use crate::cli::now;
 use crate::cli::output::Output;
 use holdfast_admin::Operator;
@@ -16,6 +16,7 @@ use holdfast_daemon::{atomic_file, journal};
 use holdfast_fuse::control;
 use holdfast_proto::name::cookie;
 use holdfast_proto::pb;
+use holdfast_trees::files::failed;
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, RenameFlags, openat, renameat2};
 use nix::sys::stat::{Mode, mkdirat};

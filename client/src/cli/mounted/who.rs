@@ -1,7 +1,6 @@
 //! `holdfast who`: the holders and waiters of a file's locks, and the processes that have it open, on all machines. It
 //! asks the mount, so it needs no certificate.
 
-use super::files::{failed, open_to_ask, unanswered};
 use crate::cli::output::Output;
 use crate::cli::owner::user_name;
 use comfy_table::{ContentArrangement, Table, presets};
@@ -9,6 +8,7 @@ use holdfast_common::error::ClientError;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::control;
 use holdfast_proto::pb;
+use holdfast_trees::files::{failed, open_to_ask, unanswered};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::process::ExitCode;

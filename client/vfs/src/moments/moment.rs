@@ -5,6 +5,8 @@
 //!
 //! A request names an inode by a ticket. The user gets one only for a name that she could look up, on a path from the
 //! root of the volume.
+//!
+//! A snapshot keeps the permissions of its time, so only those count. The user has its top open.
 
 use super::present::{Fate, Link, Present};
 use crate::permissions::rights::Rights;
@@ -18,9 +20,9 @@ use holdfast_common::{Ino, memory};
 use holdfast_data::{Data, Seek};
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::bugs::{Bug, planted};
-use holdfast_proto::limits::{CHUNK_BYTES, MOVE_DEPTH_MAX};
+use holdfast_proto::limits::MOVE_DEPTH_MAX;
 use holdfast_proto::pb::{self, FileKind};
-use holdfast_proto::{Ask, FsErrno, ROOT_INO};
+use holdfast_proto::{Ask, FsErrno, ROOT_INO, TRASH_INO, stat};
 use parking_lot::Mutex;
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
@@ -42,6 +44,8 @@ pub struct PastState<M> {
     pub data: Arc<Data<M>>,
     /// When it was saved, in seconds since 1970.
     pub time: i64,
+    /// Set if the backups lack the asked time, and this is the last state before it: the line that refuses it.
+    pub gap: Option<String>,
     /// Releases the backup.
     pub close: BoxFuture<'static, ()>,
 }
@@ -50,6 +54,7 @@ pub(crate) struct Moment<M> {
     pub id: u64,
     pub meta: Arc<M>,
     pub time: i64,
+    pub is_snapshot: bool,
     present: Present<M>,
     /// Whether the user may read an inode, by a keyed hash of its number and its link. An undo replaces inodes while it
     /// still reads their past, so a second check could find them gone.
@@ -65,12 +70,19 @@ pub(crate) struct Moment<M> {
 }
 
 impl<M: MetaApi> Moment<M> {
-    pub fn new(id: u64, state: PastState<M>, present: Present<M>, place: Box<dyn Send + Sync>) -> Self {
-        let PastState { meta, data, time, close } = state;
+    pub fn new(
+        id: u64,
+        state: PastState<M>,
+        is_snapshot: bool,
+        present: Present<M>,
+        place: Box<dyn Send + Sync>,
+    ) -> Self {
+        let PastState { meta, data, time, close, .. } = state;
         Moment {
             id,
             meta,
             time,
+            is_snapshot,
             present,
             verdicts: Mutex::default(),
             data,
@@ -161,6 +173,9 @@ impl<M: MetaApi> Moment<M> {
         if namespace.has_mounts_below(attr.ino) || !self.rights().allow_in(&*self.meta, attr, wanted).await? {
             return Ok(false);
         }
+        if self.is_snapshot {
+            return Ok(true);
+        }
         // The link comes from the command.
         if let Some(link) = &link
             && self.lookup(link.dir, link.name.clone()).await?.is_none_or(|found| found.ino != attr.ino)
@@ -187,12 +202,18 @@ impl<M: MetaApi> Moment<M> {
         }
     }
 
-    /// What had a path below a directory of the present. Follows no symbolic link. None: the last name was free.
+    /// What had a path below a directory of the present. Follows no symbolic link. None: the last name was free. Also
+    /// returns the second in which that inode has last changed, or else its directory.
     ///
     /// # Errors
     /// EACCES. ENOENT: a directory of the path did not exist, or was not below the `root` of the mount.
-    pub async fn find(&self, root: Ino, dir: &pb::Attr, path: &Bytes) -> Result<Option<pb::Digest>, ClientError> {
-        let mut found = self.reach(root, dir).await?;
+    pub async fn find(
+        &self,
+        root: Ino,
+        dir: &pb::Attr,
+        path: &Bytes,
+    ) -> Result<(Option<pb::Digest>, i64), ClientError> {
+        let mut found = if self.is_snapshot { *dir } else { self.reach(root, dir).await? };
         let mut digest = pb::Digest::default();
         let mut names = crate::path::names(path).into_iter().peekable();
         while let Some(name) = names.next() {
@@ -201,20 +222,21 @@ impl<M: MetaApi> Moment<M> {
             }
             self.could_search(&found).await?;
             let is_masked = self.present.namespace.covers_name(found.ino, &name);
-            if is_masked || self.present.fate(&found, None, X_OK).await? == Fate::Closed {
+            if is_masked || (!self.is_snapshot && self.present.fate(&found, None, X_OK).await? == Fate::Closed) {
                 return Err(FsErrno::Access.into());
             }
             digest.dir = found.ino;
             digest.name = name.clone();
             found = match self.lookup(found.ino, name).await? {
                 Some(entry) => entry,
-                None if names.peek().is_none() => return Ok(None),
+                None if names.peek().is_none() => return Ok((None, found.ctime.unwrap_or_default().sec)),
                 None => return Err(FsErrno::NoEnt.into()),
             };
         }
         let pb::Attr { ino, kind, size, mtime, nlink, data_version, .. } = found;
         let ticket = self.ticket(ino);
-        Ok(Some(pb::Digest { ino, kind, size, mtime, nlink, data_version, ticket, ..digest }))
+        let digest = pb::Digest { ino, kind, size, mtime, nlink, data_version, ticket, ..digest };
+        Ok((Some(digest), found.ctime.unwrap_or_default().sec))
     }
 
     /// The past attributes of a directory of the present. It may have been in a private place then.
@@ -268,6 +290,44 @@ impl<M: MetaApi> Moment<M> {
         Ok(pb::PastEntry { attr: Some(attr), is_readable, target })
     }
 
+    /// Whether an inode of the present had a name outside of the trash.
+    pub async fn had(&self, ino: u64) -> Result<bool, ClientError> {
+        let then = match self.attr(ino).await {
+            Err(ClientError::Refused(FsErrno::Stale)) => return Ok(false),
+            then => then?,
+        };
+        // The trash has a directory for each hour, and those have all its entries.
+        let was_in_trash = then.nlink != 0 && then.parent != 0 && self.attr(then.parent).await?.parent == TRASH_INO;
+        if then.nlink == 0 || was_in_trash {
+            return Ok(false);
+        }
+        // After a restore, the number may be that of another inode.
+        Ok(self.present.attr(ino).await?.is_some_and(|now| now.generation == then.generation))
+    }
+
+    /// Whether the present still has the inode of a `readable` file, with the same data.
+    pub async fn is_still_there(&self, file: &pb::Attr) -> Result<bool, ClientError> {
+        let version = |attr: &pb::Attr| (attr.generation, attr.data_version, attr.size, attr.mtime);
+        Ok(self.present.attr(file.ino).await?.is_some_and(|now| version(&now) == version(file)))
+    }
+
+    /// The inode that a `readable` file shows, if the present has it with the same data. A snapshot does not record the
+    /// versions of its sources, so size and time decide.
+    pub async fn unchanged_source(&self, file: &pb::Attr) -> Result<Option<u64>, ClientError> {
+        if !self.is_snapshot {
+            return Ok(self.is_still_there(file).await?.then_some(file.ino));
+        }
+        let Some(source) = stat::source_ino(file.generation) else { return Ok(None) };
+        let now = self.present.attr(source).await?;
+        Ok(now.is_some_and(|now| now.size == file.size && now.mtime == file.mtime).then_some(source))
+    }
+
+    /// The limits of a `readable` directory's own quota.
+    pub async fn quota_limits(&self, dir: &pb::Attr) -> Result<Option<pb::QuotaLimits>, ClientError> {
+        let quotas = self.meta.query(&own_creds(), pb::QuotasQuery { ino: dir.ino, after: 0 }).await?.reply.quotas;
+        Ok(quotas.into_iter().find(|quota| quota.ino == dir.ino).and_then(|quota| quota.limits))
+    }
+
     /// A whole extended attribute. None: the inode has fewer.
     pub async fn xattr(&self, file: pb::PastFile, index: u32) -> Result<Option<pb::PastXattr>, ClientError> {
         let ino = self.readable(file).await?.ino;
@@ -303,19 +363,4 @@ impl<M: MetaApi> Moment<M> {
         let bytes = Bytes::from(read?.concat());
         if bytes.len() as u64 == len { Ok(bytes) } else { Err(ClientError::Damaged("a past file is too short".into())) }
     }
-}
-
-/// The ranges in which these pieces have data, within `window`.
-pub(crate) fn extents(pieces: &[pb::Piece], window: &Range<u64>) -> Vec<Range<u64>> {
-    let mut found: Vec<Range<u64>> = Vec::new();
-    for piece in pieces.iter().filter(|piece| piece.slice_id != 0) {
-        let start = u64::from(piece.chunk) * u64::from(CHUNK_BYTES) + u64::from(piece.chunk_offset);
-        let range = start.max(window.start)..(start + u64::from(piece.len)).min(window.end);
-        match found.last_mut() {
-            _ if range.is_empty() => {}
-            Some(last) if last.end == range.start => last.end = range.end,
-            _ => found.push(range),
-        }
-    }
-    found
 }

@@ -79,7 +79,7 @@ impl<M: MetaApi> Present<M> {
     }
 
     /// None: the inode has no name any more.
-    async fn attr(&self, ino: u64) -> Result<Option<pb::Attr>, ClientError> {
+    pub(super) async fn attr(&self, ino: u64) -> Result<Option<pb::Attr>, ClientError> {
         match self.meta.query(&own_creds(), pb::GetattrQuery { ino }).await {
             Err(ClientError::Refused(FsErrno::Stale)) => Ok(None),
             found => Ok(Some(attr_of(found?.reply)?).filter(|attr| attr.nlink != 0)),

@@ -1,10 +1,10 @@
 //! `holdfast diff`: what it needs to know of a directory and of a file, without reading data.
 
+use super::readdir::is_unlisted;
 use crate::permissions::{R_OK, X_OK};
 use crate::{Caller, Fh, Vfs};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_common::schedule::DIRECTORY;
 use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::name::{cookie, rank};
@@ -13,9 +13,9 @@ use holdfast_proto::pb;
 /// Bytes of a file that one question is about.
 const RANGE_BYTES: u64 = 64 * CHUNK_BYTES as u64;
 
-/// Snapshots inside a tree are no part of it.
-pub(super) fn is_compared(entry: &pb::Digest) -> bool {
-    !entry.is_snapshot && entry.name != DIRECTORY
+/// Snapshots inside a tree are no part of it, and neither is the hidden directory that has them.
+pub(super) async fn is_compared(meta: &impl MetaApi, entry: &pb::Digest) -> Result<bool, ClientError> {
+    Ok(!entry.is_snapshot && !is_unlisted(meta, &entry.name, entry.kind(), Ino::new(entry.ino)).await?)
 }
 
 /// The cookie after which a listing must start to have all names behind this one. Others may share its cookie. The
@@ -42,9 +42,12 @@ impl<M: MetaApi> Vfs<M> {
         loop {
             let page = self.meta.query(&caller.creds(), ask).await?.reply;
             let next = page.entries.last().filter(|_| !page.end).map(|last| cookie(&last.name));
-            let wanted = page.entries.into_iter().filter(|entry| is_compared(entry) && is_behind(&entry.name, behind));
-            let record = |digest| pb::WalkRecord { digest: Some(digest), ..Default::default() };
-            let records: Vec<_> = wanted.map(record).collect();
+            let mut records = Vec::new();
+            for digest in page.entries {
+                if is_behind(&digest.name, behind) && is_compared(&*self.meta, &digest).await? {
+                    records.push(pb::WalkRecord { digest: Some(digest), ..Default::default() });
+                }
+            }
             match next {
                 Some(after) if records.is_empty() => ask.after = after,
                 _ => return Ok(pb::WalkReply { records, end: next.is_none(), is_page: true }),

@@ -11,7 +11,7 @@ use holdfast_proto::{FsErrno, pb};
 
 const ALLOCATE: u32 = 0;
 const KEEP_SIZE: u32 = libc::FALLOC_FL_KEEP_SIZE as u32;
-const PUNCH_HOLE: u32 = libc::FALLOC_FL_PUNCH_HOLE as u32 | KEEP_SIZE;
+pub(super) const PUNCH_HOLE: u32 = libc::FALLOC_FL_PUNCH_HOLE as u32 | KEEP_SIZE;
 
 impl<M: MetaApi> Vfs<M> {
     /// # Errors

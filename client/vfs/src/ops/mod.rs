@@ -44,6 +44,7 @@ mod tmpfile;
 mod totals;
 mod two_steps;
 mod undo;
+mod undo_data;
 mod unlink;
 mod untrash;
 mod waits;

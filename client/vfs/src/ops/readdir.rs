@@ -17,6 +17,22 @@ const PAGE_BYTES: u32 = 128 << 10;
 /// The same with attributes. About what the kernel takes at once, because attributes must not wait here.
 const PAGE_BYTES_WITH_ATTRS: u32 = 16 << 10;
 
+/// Whether an entry is the hidden directory of snapshots, in any state of a volume.
+pub(super) async fn is_unlisted(
+    meta: &impl MetaApi,
+    name: &[u8],
+    kind: FileKind,
+    ino: Ino,
+) -> Result<bool, ClientError> {
+    if name != DIRECTORY.as_bytes() || kind != FileKind::Directory {
+        return Ok(false);
+    }
+    match meta.query(&own_creds(), pb::GetXattrQuery { ino: ino.get(), name: HIDDEN.into() }).await {
+        Err(ClientError::Refused(_)) => Ok(false),
+        found => found.map(|_| true),
+    }
+}
+
 impl<M: MetaApi> Vfs<M> {
     /// Gives entries from `offset` on to `fill`, until the page ends, or `fill` returns true: its buffer is full, and
     /// it has not taken the entry. At the end of the directory `fill` is not called.
@@ -137,13 +153,7 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// The cluster does not answer.
     pub async fn is_unlisted(&self, name: &[u8], kind: FileKind, ino: Ino) -> Result<bool, ClientError> {
-        if name != DIRECTORY.as_bytes() || kind != FileKind::Directory {
-            return Ok(false);
-        }
-        match self.meta.query(&own_creds(), pb::GetXattrQuery { ino: ino.get(), name: HIDDEN.into() }).await {
-            Err(ClientError::Refused(_)) => Ok(false),
-            found => found.map(|_| true),
-        }
+        is_unlisted(&*self.meta, name, kind, ino).await
     }
 
     /// Brings the attributes of an entry up to date. Those that have waited here are fetched again. False: the inode is

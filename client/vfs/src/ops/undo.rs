@@ -1,26 +1,21 @@
 //! `holdfast undo`: shows a past moment to a command, which has no key of the store. The command changes the present
-//! with ordinary system calls. The mount only fills the files that the command has opened for writing.
+//! with ordinary system calls. The mount only fills the files that the command has opened for writing
+//! (undo_data.rs).
 
 use super::walk::list_digests;
-use crate::moments::{Moment, Present, WINDOW_BYTES, extents};
-use crate::permissions::R_OK;
+use crate::moments::{Moment, PastState, Present, Refusal, Source, WINDOW_BYTES};
 use crate::permissions::rights::{Rights, may_be_idmapped};
-use crate::{Caller, Fh, RequestContext, Transfer, Vfs, WriteMode};
-use bytes::Bytes;
+use crate::{Caller, Fh, RequestContext, Vfs, process};
+use futures::future::try_join_all;
 use holdfast_common::error::ClientError;
-use holdfast_data::Seek;
+use holdfast_data::Scope;
 use holdfast_meta::MetaApi;
 use holdfast_meta::walk::Walk;
 use holdfast_proto::FsErrno;
 use holdfast_proto::features::Feature;
 use holdfast_proto::pb::past_request::Ask;
-use holdfast_proto::pb::{self, FileKind, ListingDetail};
+use holdfast_proto::pb::{self, ListingDetail};
 use std::sync::Arc;
-
-/// As the largest write of a kernel.
-const WRITE_BYTES_MAX: usize = 1 << 20;
-/// One request compares so much. Most files that differ do so at once.
-const COMPARED_BYTES: u64 = 4 << 20;
 
 const MASKED: &str = "something is mounted on it or below it, and may hide files from you: see `findmnt`, and name a \
                       path without mounts";
@@ -44,11 +39,22 @@ impl<M: MetaApi> Vfs<M> {
         let mut reply = pb::PastReply::default();
         match request.ask.ok_or(FsErrno::Inval)? {
             Ask::Open(open) => reply.opened = Some(self.open_past(caller, fh, open).await?),
-            Ask::Walk(_) => self.walk_past(moment()?, fh, file).await?,
+            Ask::Walk(_) => self.walk_past(moment()?, caller, fh, file).await?,
             Ask::Entry(_) => reply.entry = Some(moment()?.entry(file).await?),
             Ask::Xattr(ask) => reply.xattr = moment()?.xattr(file, ask.index).await?,
-            Ask::CopyFrom(from) => reply.step = Some(self.copy_past(&*moment()?, caller, fh, file, from).await?),
+            Ask::Copy(ask) => reply.step = Some(self.copy_past(&*moment()?, caller, fh, file, ask).await?),
             Ask::Compare(ask) => reply.step = Some(self.compare_past(&*moment()?, caller, fh, file, ask).await?),
+            Ask::Existed(ask) => {
+                let moment = &*moment()?;
+                let select = |ino| async move { Ok(moment.had(ino).await?.then_some(ino)) };
+                reply.inodes = Some(selected(ask.inos, select).await?);
+            }
+            Ask::Unchanged(ask) => {
+                let moment = &*moment()?;
+                let select = |file| async move { moment.unchanged_source(&moment.readable(file).await?).await };
+                reply.inodes = Some(selected(ask.files, select).await?);
+            }
+            Ask::Quota(_) => self.restore_quota(&*moment()?, caller, fh, file).await?,
             Ask::Saved(_) => {
                 let moment = moment()?;
                 // A listing of the backups takes memory too.
@@ -76,109 +82,89 @@ impl<M: MetaApi> Vfs<M> {
             return refused(MASKED);
         }
         let present = Present::new(self.meta.clone(), Rights::of(&caller), namespace);
-        let moment = match self.moments.open(fh, caller.uid, present, open.at).await? {
-            Ok(moment) => moment,
-            Err(why) => return refused(&why),
-        };
         let dir = self.attributes.fresh_attr(&caller, dir).await?;
+        let source = match open.is_snapshot {
+            true if !dir.read_only => return refused("--at names a directory that is no snapshot"),
+            true => Source::Snapshot(PastState {
+                meta: self.meta.clone(),
+                data: self.data.clone(),
+                time: dir.ctime.unwrap_or_default().sec,
+                gap: None,
+                close: Box::pin(async {}),
+            }),
+            false => Source::Backups { at: open.at, accepts_earlier: open.accepts_earlier },
+        };
+        // The command compares committed data, and a backup can keep only that. A file that cannot be saved stays
+        // unsaved, and its writer gets the error.
+        let _ = self.data.flush_scope(Scope::All).await;
+        // The walk of a stopped command keeps its moment in use.
+        let opened = self.moments.open(fh, caller.uid, present, source).await;
+        let moment = match opened.inspect_err(|_| self.tree_walks.end_idle())? {
+            Ok(moment) => moment,
+            Err(Refusal::TooEarly(_)) if open.accepts_earlier => return Err(FsErrno::NoEnt.into()),
+            Err(Refusal::TooEarly(why) | Refusal::Other(why)) => return refused(&why),
+        };
+        let (top, changed) = moment.find(self.root(), &dir, &open.path).await?;
         Ok(pb::PastOpened {
             refusal: String::new(),
             moment: moment.id,
             time: moment.time,
-            top: moment.find(self.root(), &dir, &open.path).await?,
+            top,
+            changed,
             is_root: caller.uid == 0,
             sees_trusted: moment.rights().sees_trusted,
+            uid_map: id_map_of(&caller, "uid_map"),
+            gid_map: id_map_of(&caller, "gid_map"),
         })
     }
 
-    async fn walk_past(&self, moment: Arc<Moment<M>>, fh: Fh, top: pb::PastFile) -> Result<(), ClientError> {
+    async fn walk_past(
+        &self,
+        moment: Arc<Moment<M>>,
+        caller: Caller,
+        fh: Fh,
+        top: pb::PastFile,
+    ) -> Result<(), ClientError> {
         self.files.dir(fh)?;
         let top = moment.readable(top).await?.ino;
         let walk = Walk::new(moment.meta.clone(), moment.rights().for_xattrs(), top, ListingDetail::Digests);
-        self.tree_walks.begin(fh, |records| async move {
+        self.tree_walks.begin(fh, caller.uid, |records| async move {
             let moment = &*moment;
             let may_enter = |dir: pb::Attr| async move { moment.may_read(&dir, None).await };
-            list_digests(walk, b"", records, may_enter, |digest, dir| moment.issue_ticket(digest, dir)).await
+            let complete = |digest: &mut pb::Digest, dir| moment.issue_ticket(digest, dir);
+            list_digests(&*moment.meta, walk, b"", records, may_enter, complete).await
         })
     }
 
-    /// Copies the next window with data. Holes stay holes.
-    async fn copy_past(
+    /// Only the new directory itself needs to count in the quota, because it is empty.
+    async fn restore_quota(
         &self,
         moment: &Moment<M>,
         caller: Caller,
         fh: Fh,
-        file: pb::PastFile,
-        from: u64,
-    ) -> Result<pb::PastStep, ClientError> {
-        let past = moment.readable(file).await?;
-        // The kernel would not hear of a new size.
-        if past.kind() != FileKind::Regular || self.known_file(fh).await?.file.size() != past.size {
-            return Err(FsErrno::Inval.into());
+        dir: pb::PastFile,
+    ) -> Result<(), ClientError> {
+        if !moment.rights().is_administrator() {
+            return Err(FsErrno::Perm.into());
         }
-        let Some(start) = moment.next_data(&past, from).await? else { return Ok(pb::PastStep::default()) };
-        let end = past.size.min(start + WINDOW_BYTES);
-        let _room = moment.reserve(end - start).await?;
-        let pieces = moment.pieces(&past, start..end).await?;
-        let window = start..end.min(pieces.end);
-        let bytes = moment.read(&past, window.clone()).await?;
-        for extent in extents(&pieces.slices, &window) {
-            let data = bytes.slice((extent.start - start) as usize..(extent.end - start) as usize);
-            self.write_all(caller, Transfer { thread: caller.pid, ..Transfer::at(fh, extent.start) }, data).await?;
-        }
-        Ok(pb::PastStep { next: Some(window.end).filter(|next| *next < past.size), differs: false })
+        let ino = self.files.dir(fh)?.ino;
+        let limits = moment.quota_limits(&moment.readable(dir).await?).await?.ok_or(FsErrno::NoData)?;
+        let op = pb::SetQuotaOp { ino: ino.get(), limits: Some(limits) };
+        self.fence.change(RequestContext::NONE, &caller, &caller.creds(), op).await.map(drop)
     }
+}
 
-    async fn write_all(&self, caller: Caller, mut transfer: Transfer, mut data: Bytes) -> Result<(), ClientError> {
-        let unprivileged = (caller.uid != 0).then_some(caller);
-        while !data.is_empty() {
-            let part = data.slice(..data.len().min(WRITE_BYTES_MAX)).into();
-            let len = self.write(RequestContext::NONE, transfer, WriteMode::default(), part, unprivileged).await?;
-            if len == 0 {
-                return Err(FsErrno::NoSpc.into());
-            }
-            data = data.slice(len as usize..);
-            transfer.offset += u64::from(len);
-        }
-        Ok(())
-    }
+/// As `PastOpened::uid_map`.
+fn id_map_of(caller: &Caller, map: &str) -> String {
+    let own = process::id_map(std::process::id(), map).ok();
+    process::id_map(caller.pid, map).ok().filter(|theirs| Some(theirs) != own.as_ref()).unwrap_or_default()
+}
 
-    /// Compares the next window in which one of the two files has data.
-    async fn compare_past(
-        &self,
-        moment: &Moment<M>,
-        caller: Caller,
-        fh: Fh,
-        file: pb::PastFile,
-        ask: pb::PastCompare,
-    ) -> Result<pb::PastStep, ClientError> {
-        let past = moment.readable(file).await?;
-        let handle = self.known_file(fh).await?;
-        let live = self.attributes.fresh_attr(&caller, handle.ino).await?;
-        // The descriptor may be one for writing alone.
-        if !self.permissions.allows(&caller, &live, R_OK).await? {
-            return Err(FsErrno::Access.into());
-        }
-        let version = |attr: &pb::Attr| (attr.ino, attr.generation, attr.data_version, attr.size);
-        let is_same_version = version(&past) == version(&live) && self.data.dirty_size(handle.ino).is_none();
-        // After a restore, another write may have got the same version. With another time, the bytes decide.
-        if is_same_version && past.mtime == live.mtime {
-            return Ok(pb::PastStep::default());
-        }
-        if (ask.only_version && !is_same_version) || past.kind() != FileKind::Regular || past.size != live.size {
-            return Ok(pb::PastStep { next: None, differs: true });
-        }
-        let live_data = match self.data.seek(&handle.file, ask.from, Seek::Data).await {
-            Err(ClientError::Refused(FsErrno::NxIo)) => None,
-            found => Some(found?),
-        };
-        let start = moment.next_data(&past, ask.from).await?.into_iter().chain(live_data).min();
-        let Some(start) = start.filter(|start| *start < past.size) else { return Ok(pb::PastStep::default()) };
-        let end = past.size.min(start + COMPARED_BYTES);
-        let _room = moment.reserve(2 * (end - start)).await?;
-        let now = self.data.read(&handle.file, start, (end - start) as u32);
-        let (then, now) = tokio::try_join!(moment.read(&past, start..end), now)?;
-        let differs = then != now.concat();
-        Ok(pb::PastStep { next: Some(end).filter(|next| *next < past.size && !differs), differs })
-    }
+/// The inodes that `select` names for some items, which it examines side by side.
+async fn selected<T, F>(items: Vec<T>, select: impl Fn(T) -> F) -> Result<pb::PastInodes, ClientError>
+where
+    F: Future<Output = Result<Option<u64>, ClientError>>,
+{
+    let found = try_join_all(items.into_iter().map(select)).await?;
+    Ok(pb::PastInodes { inos: found.into_iter().flatten().collect() })
 }

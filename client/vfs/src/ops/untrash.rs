@@ -44,7 +44,7 @@ impl<M: MetaApi> Vfs<M> {
         }
         let vfs = self.clone();
         let of_all = Rights::of(&caller).reads_all;
-        self.tree_walks.begin(fh, |records| async move {
+        self.tree_walks.begin(fh, caller.uid, |records| async move {
             let mut search = Search { vfs, caller, of_all, records, hours: BTreeSet::new(), paths: HashMap::new() };
             if name.is_empty() {
                 search.below_live(top.get()).await?

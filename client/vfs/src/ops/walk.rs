@@ -10,7 +10,7 @@
 //! The mount does not walk in these cases. `diff` then gets one directory at a time, and `warmup` lists directories
 //! through the kernel:
 //!
-//! - The mount runs eight walks already.
+//! - The mount or the caller has too many walks already.
 //! - The caller is root without `CAP_DAC_OVERRIDE` and `CAP_DAC_READ_SEARCH`, or the mount cannot see it in `/proc`.
 //! - For `warmup`, a mount point or another of its paths lies below the directory.
 //!
@@ -64,9 +64,9 @@ impl<M: MetaApi> Vfs<M> {
             let walk = Walk::new(self.meta.clone(), caller.creds(), top.get(), ListingDetail::Digests);
             let walk = walk.after(cookie_before(&behind));
             let vfs = self.clone();
-            let begun = self.tree_walks.begin(fh, |records| async move {
+            let begun = self.tree_walks.begin(fh, caller.uid, |records| async move {
                 let may_enter = |dir| vfs.may_use(&caller, Some(dir), R_OK | X_OK);
-                list_digests(walk, &behind, records, may_enter, |_, _| {}).await
+                list_digests(&*vfs.meta, walk, &behind, records, may_enter, |_, _| {}).await
             });
             if begun.is_ok() {
                 return Ok(pb::WalkReply::default());
@@ -91,7 +91,7 @@ impl<M: MetaApi> Vfs<M> {
         let walk = Walk::new(self.meta.clone(), caller.creds(), top.get(), ListingDetail::Pieces);
         let warmup = Warmup { vfs: self.clone(), caller, aim: aim.into() };
         let files_max = request.files_max as usize;
-        self.tree_walks.begin(fh, |records| async move { warmup.run(walk, files_max, records).await })
+        self.tree_walks.begin(fh, caller.uid, |records| async move { warmup.run(walk, files_max, records).await })
     }
 
     /// # Errors
@@ -125,6 +125,7 @@ impl<M: MetaApi> Vfs<M> {
 /// Sends the digest of each name, except for those of the top up to `behind`. `complete` may add to a digest, and gets
 /// the directory of its name.
 pub(super) async fn list_digests<M: MetaApi, F: Future<Output = Result<bool, ClientError>>>(
+    meta: &M,
     mut walk: Walk<M>,
     behind: &[u8],
     records: Records,
@@ -144,10 +145,10 @@ pub(super) async fn list_digests<M: MetaApi, F: Future<Output = Result<bool, Cli
         };
         // The holder of a token gets none.
         let mut digest = pb::Digest { name: entry.name, ..entry.digest.ok_or(FsErrno::NoData)? };
-        complete(&mut digest, walk.way().next_back().unwrap_or_default());
-        if !is_compared(&digest) || (open_count == 1 && !is_behind(&digest.name, behind)) {
+        if !is_compared(meta, &digest).await? || (open_count == 1 && !is_behind(&digest.name, behind)) {
             continue;
         }
+        complete(&mut digest, walk.way().next_back().unwrap_or_default());
         let is_dir = digest.kind() == FileKind::Directory;
         records.send(pb::WalkRecord { depth: open_count - 1, digest: Some(digest), ..Default::default() }).await?;
         if !is_dir {

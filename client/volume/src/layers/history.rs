@@ -18,7 +18,7 @@ use holdfast_meta::config::{CALL_DEADLINE, MetaConfig, OP_DEADLINE};
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_notes::Notes;
 use holdfast_proto::{ROOT_INO, pb};
-use holdfast_vfs::moments::{History, PastState};
+use holdfast_vfs::moments::{History, PastState, Refusal};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -29,8 +29,7 @@ const PROMPT_INTERVAL_MAX_S: u64 = 3;
 
 const WHO_CAN: &str = "An administrator can run undo on a machine with an administrator's certificate";
 
-/// The inner error is a refusal that any user may read.
-pub(super) type Opener = fn(Setup) -> BoxFuture<'static, Result<Result<PastState<MetaClient>, String>, Error>>;
+pub(super) type Opener = fn(Setup) -> BoxFuture<'static, Result<PastState<MetaClient>, Error>>;
 
 pub(super) struct VolumeHistory {
     /// Of the live volume.
@@ -115,19 +114,19 @@ impl VolumeHistory {
         }
     }
 
-    async fn open_at(&self, at: i64, is_root: bool) -> Result<PastState<MetaClient>, String> {
+    async fn open_at(&self, at: i64, is_root: bool) -> Result<PastState<MetaClient>, Refusal> {
         let hide = |error: &dyn std::error::Error| {
             tracing::warn!(%error, "cannot read the backups for `holdfast undo`");
             let plain = "the mount cannot read the backups. Root is told why, and the mount's log says it too";
-            if is_root { error.to_string() } else { plain.to_owned() }
+            Refusal::Other(if is_root { error.to_string() } else { plain.to_owned() })
         };
         let settings = self.status().await.map_err(|error| hide(&error))?.settings.unwrap_or_default();
         if let Some(obstacle) = self.obstacle(&settings) {
-            return Err(obstacle);
+            return Err(Refusal::Other(obstacle));
         }
         match (self.open)(self.setup_at(at)).await {
-            Ok(opened) => opened,
-            Err(error) => Err(self.explain(&settings, at).await.unwrap_or_else(|| hide(&error))),
+            Ok(state) => Ok(state),
+            Err(error) => Err(self.explain(&settings, at).await.map_or_else(|| hide(&error), Refusal::TooEarly)),
         }
     }
 
@@ -149,7 +148,7 @@ impl VolumeHistory {
 }
 
 impl History<MetaClient> for VolumeHistory {
-    fn open(&self, at: i64, is_root: bool) -> BoxFuture<'_, Result<PastState<MetaClient>, String>> {
+    fn open(&self, at: i64, is_root: bool) -> BoxFuture<'_, Result<PastState<MetaClient>, Refusal>> {
         Box::pin(self.open_at(at, is_root))
     }
 

@@ -115,22 +115,19 @@ impl Layers {
         })
     }
 
-    /// A past state beside a live volume. The inner error says that the backups lack the asked time.
-    fn open_past(setup: Setup) -> BoxFuture<'static, Result<Result<PastState<MetaClient>, String>, Error>> {
+    /// A past state beside a live volume.
+    fn open_past(setup: Setup) -> BoxFuture<'static, Result<PastState<MetaClient>, Error>> {
         Box::pin(async move {
             let download_limit = setup.download_limit;
             let layers = Layers::open(setup).await?;
-            if let Some(unsaved) = layers.past().and_then(|past| past.unsaved) {
-                layers.abandon().await;
-                return Ok(Err(unsaved.refusal()));
-            }
             layers.limits.apply(None, download_limit);
-            Ok(Ok(PastState {
+            Ok(PastState {
                 meta: layers.meta.clone(),
                 data: layers.vfs.data().clone(),
                 time: layers.past().map_or(0, |past| past.time),
+                gap: layers.past().and_then(|past| past.unsaved).map(|unsaved| unsaved.refusal()),
                 close: Box::pin(async move { layers.abandon().await }),
-            }))
+            })
         })
     }
 

@@ -3,7 +3,7 @@
 
 use holdfast_backups::{Operator, time};
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, MetaClient};
+use holdfast_meta::MetaClient;
 use holdfast_proto::pb;
 use std::time::{Duration, Instant};
 

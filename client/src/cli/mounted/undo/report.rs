@@ -1,14 +1,17 @@
 //! Prints what `undo` has found and done.
 
-use super::plan::{Action, Failures, Item, is_dir};
-use crate::cli::mounted::files::{Failures as Lines, path_below};
+use crate::cli::mounted::failures::Failures as Lines;
 use crate::cli::output::Output;
+use crate::cli::terminal::Terminal;
 use crate::cli::{names, print_line};
+use holdfast_admin::operator::Operator;
 use holdfast_admin::time;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::pb::FileKind;
+use holdfast_trees::files::path_below;
+use holdfast_trees::undo::plan::{Action, Failures, Item, is_dir};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;
@@ -27,7 +30,7 @@ impl Change {
     pub fn of(item: &Item) -> Option<Change> {
         let what: Vec<_> = item.what.iter().copied().filter(|what| *what != "mtime" || !is_dir(&item.past)).collect();
         let (sign, word, entry) = match (&item.past, &item.live) {
-            _ if item.action == Action::Keep => return None,
+            _ if matches!(item.action, Action::Keep | Action::Stay) => return None,
             (Some(_), Some(_)) if what.is_empty() => return None,
             (Some(past), Some(_)) => ('M', "changed", past),
             (Some(past), None) => ('-', "removed", past),
@@ -45,11 +48,20 @@ pub struct Report {
     pub changes: BTreeMap<PathBuf, Change>,
     pub has_changed: bool,
     pub failures: Failures,
+    /// So many newer names were not removed, because of the failures.
+    pub spared_count: usize,
     /// The command that undoes this run.
     pub way_back: Option<String>,
 }
 
 impl Report {
+    /// Leaves out the changes that a failure has prevented.
+    pub fn drop_failed_changes(&mut self) {
+        let Report { changes, failures, spared_count, .. } = self;
+        changes.retain(|path, _| !path.ancestors().any(|path| failures.contains_key(path)));
+        changes.retain(|_, change| change.sign != '+' || *spared_count == 0);
+    }
+
     /// # Errors
     /// The last failure.
     pub fn print(&self, top: &Path, is_dry: bool, output: Output) -> Result<(), ClientError> {
@@ -66,7 +78,11 @@ impl Report {
             print_line(&format!("{count} files and directories have changed since {then}"));
         } else {
             print_line(&format!("{count} files and directories are made as they were at {then}"));
-            self.way_back.iter().for_each(|command| print_line(&format!("To undo this: {command}")));
+        }
+        if self.spared_count > 0 {
+            let count = self.spared_count;
+            Terminal
+                .remark(&format!("{count} newer files and directories stay, because not all others have come back"));
         }
         let mut lines = Lines::default();
         self.failures.iter().for_each(|(path, why)| lines.add(ClientError::Failed(format!("{}: {why}", shown(path)))));

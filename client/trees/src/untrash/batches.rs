@@ -2,6 +2,7 @@
 
 use super::plan::{Found, Plan, Step};
 use super::tally::Tally;
+use crate::files::patiently;
 use bytes::Bytes;
 use holdfast_fuse::control;
 use holdfast_proto::limits::UNTRASHES_MAX;
@@ -18,7 +19,8 @@ const OPERATION_BYTES: usize = 128;
 
 /// The caller's removals below a directory. With a name: those of that name in the directory, and below the last one.
 pub fn search(dir: &Arc<File>, name: &[u8]) -> io::Result<Found> {
-    let mut walk = control::Walk::begin(dir.clone(), pb::TrashWalkRequest { name: Bytes::copy_from_slice(name) })?;
+    let request = pb::TrashWalkRequest { name: Bytes::copy_from_slice(name) };
+    let mut walk = patiently(|| control::Walk::begin(dir.clone(), request.clone()))?;
     let mut found = Found::default();
     while let Some(record) = walk.next_record()? {
         found.skipped.extend(record.skipped.map(|skipped| *skipped));
@@ -41,27 +43,55 @@ pub struct Target<'a> {
 
 /// # Errors
 /// The mount cannot go on.
-pub fn run(found: &Found, plan: &Plan, target: &Target<'_>, tally: &mut Tally) -> io::Result<()> {
+pub fn run(found: &Found, plan: &Plan, target: &Target<'_>, tally: &mut Tally<'_>) -> io::Result<()> {
     let key = |at: usize| pb::RemovalKey { dir: found.removals[at].dir, id: found.removals[at].id };
     // The marks come first, so that a run that is interrupted can be repeated.
-    let mut left: Vec<_> = plan.left.iter().copied().map(key).collect();
-    let mut steps = &plan.steps[..];
+    let left = plan.left.iter().copied().map(key).collect();
+    let mut marks = pb::UntrashOp { left, left_for: target.ino, ..Default::default() };
+    let (top, others) = plan.steps.split_at(plan.steps.iter().take_while(|step| is_top(step)).count());
+    for (steps, source) in [(top, target.top.map(|(source, _)| source)), (others, None)] {
+        let entries: Vec<_> = steps.iter().map(|step| entry(&found.removals[step.at], step, target)).collect();
+        send(target.dir, source, &mut marks, &entries, &mut |at, outcome| {
+            tally.note(&steps[at], &found.removals[steps[at].at], outcome);
+        })?;
+    }
+    Ok(())
+}
+
+/// Takes removals back below a directory, and tells `note` the outcome of each.
+///
+/// # Errors
+/// The mount cannot go on.
+pub fn take_back(
+    dir: &File,
+    entries: &[pb::Returning],
+    note: &mut dyn FnMut(&pb::Returning, io::Result<()>),
+) -> io::Result<()> {
+    send(dir, None, &mut pb::UntrashOp::default(), entries, &mut |at, outcome| note(&entries[at], outcome))
+}
+
+/// The first operation also has the marks. `note` gets the place of each entry, with its outcome.
+fn send(
+    dir: &File,
+    source: Option<&File>,
+    marks: &mut pb::UntrashOp,
+    entries: &[pb::Returning],
+    note: &mut dyn FnMut(usize, io::Result<()>),
+) -> io::Result<()> {
+    let mut done_count = 0;
     let mut count_max = UNTRASHES_MAX;
-    while !steps.is_empty() {
+    while done_count < entries.len() {
         let mut bytes = OPERATION_BYTES;
-        let fits = |entry: &pb::Returning| {
+        let fits = |entry: &&pb::Returning| {
             bytes += ENTRY_BYTES + entry.new_name.len();
             bytes <= control::REQUEST_BYTES_MAX
         };
-        let entries = steps.iter().take(count_max).map(|step| entry(&found.removals[step.at], step, target));
-        let entries: Vec<_> = entries.take_while(fits).collect();
-        let count = entries.len();
-        let op = pb::UntrashOp { entries, left: left.clone(), left_for: target.ino, ..Default::default() };
-        let source = target.top.filter(|_| is_top(&steps[0])).map(|(source, _)| source);
-        let errnos = match control::call_with_source(target.dir, source, op) {
+        let batch: Vec<_> = entries[done_count..].iter().take(count_max).take_while(fits).cloned().collect();
+        let count = batch.len();
+        let errnos = match control::call_with_source(dir, source, pb::UntrashOp { entries: batch, ..marks.clone() }) {
             Ok(reply) if reply.errnos.is_empty() => return Err(io::Error::other("the mount has done nothing")),
             Ok(reply) => {
-                left.clear();
+                marks.left.clear();
                 count_max = UNTRASHES_MAX.min(2 * count_max);
                 reply.errnos
             }
@@ -73,12 +103,10 @@ pub fn run(found: &Found, plan: &Plan, target: &Target<'_>, tally: &mut Tally) -
             Err(error) if error.raw_os_error() == Some(libc::EDQUOT) => vec![libc::EDQUOT.cast_unsigned()],
             Err(error) => return Err(error),
         };
-        let (done, rest) = steps.split_at(errnos.len().min(count));
-        for (step, errno) in done.iter().zip(errnos) {
-            let outcome = if errno == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(errno.cast_signed())) };
-            tally.note(step, &found.removals[step.at], outcome);
+        for errno in errnos.into_iter().take(count) {
+            note(done_count, if errno == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(errno.cast_signed())) });
+            done_count += 1;
         }
-        steps = rest;
     }
     Ok(())
 }

@@ -1,8 +1,9 @@
 //! The tree that `undo` changes. Root may run it where others write, so no path here follows a symbolic link or leaves
 //! the mount.
 
-use crate::cli::mounted::diff::names::open_in;
+use crate::diff::names::open_in;
 use nix::fcntl::OFlag;
+use rustix::fs::{AtFlags, StatxFlags, statx};
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind};
@@ -15,6 +16,9 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 /// Each waits for the store or the cluster most of the time.
 const THREADS_MAX: usize = 16;
 
+/// As Linux.
+const LINKS_MAX: usize = 40;
+
 /// A path without symbolic links in its directories. It need not exist.
 pub fn resolve(path: &Path) -> io::Result<PathBuf> {
     let is_dir = fs::symlink_metadata(path).is_ok_and(|about| about.is_dir());
@@ -23,12 +27,43 @@ pub fn resolve(path: &Path) -> io::Result<PathBuf> {
     Ok(above.canonicalize()?.join(name))
 }
 
+/// As `resolve`, but a symbolic link stands for its target, which need not exist either.
+pub fn dereference(path: &Path) -> io::Result<PathBuf> {
+    let mut path = resolve(path)?;
+    for _ in 0..LINKS_MAX {
+        let Ok(target) = fs::read_link(&path) else { return Ok(path) };
+        path.pop();
+        path = resolve(&path.join(target))?;
+    }
+    Err(io::Error::from_raw_os_error(libc::ELOOP))
+}
+
+/// Tells mounts apart, also bind mounts of one filesystem.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MountId {
+    device: (u32, u32),
+    /// 0 before Linux 5.8.
+    id: u64,
+}
+
+impl MountId {
+    pub fn of(file: &File) -> io::Result<MountId> {
+        let about = statx(file, "", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::MNT_ID)?;
+        Ok(MountId { device: (about.stx_dev_major, about.stx_dev_minor), id: about.stx_mnt_id })
+    }
+}
+
+/// Opens a directory for its name alone, which needs no permission to read it.
+pub fn open_path(dir: &Path) -> io::Result<File> {
+    File::options().read(true).custom_flags(libc::O_PATH | libc::O_DIRECTORY | libc::O_NOFOLLOW).open(dir)
+}
+
 pub struct Tree {
     /// The directory of the top, or the top itself if that is a mount point.
     base: File,
     /// The name of the top there.
     name: OsString,
-    pub device: u64,
+    pub mount: MountId,
 }
 
 /// An inode that stays the same one, whatever becomes of its name.
@@ -42,6 +77,11 @@ impl Pinned {
     /// It leads to the inode itself, also to a symbolic link.
     pub fn path(&self) -> PathBuf {
         path_of(&self.0)
+    }
+
+    /// Opens a regular file or a directory for reading.
+    pub fn read(&self) -> io::Result<File> {
+        File::options().read(true).custom_flags(libc::O_NONBLOCK).open(self.path())
     }
 
     pub fn metadata(&self) -> io::Result<Metadata> {
@@ -66,15 +106,19 @@ pub fn replaced() -> io::Error {
 impl Tree {
     /// `top` comes from `resolve`.
     pub fn open(top: &Path) -> io::Result<Tree> {
-        let open = |dir| File::options().read(true).custom_flags(libc::O_PATH | libc::O_DIRECTORY).open(dir);
-        let mut base = open(top.parent().unwrap_or(top))?;
+        let mut base = open_path(top.parent().unwrap_or(top))?;
         let mut name = top.file_name().unwrap_or(OsStr::new(".")).to_owned();
-        let device_above = base.metadata()?.dev();
-        if fs::symlink_metadata(top).is_ok_and(|about| about.is_dir() && about.dev() != device_above) {
-            base = open(top)?;
+        if let Ok(dir) = open_path(top)
+            && MountId::of(&dir)? != MountId::of(&base)?
+        {
+            base = dir;
             name = ".".into();
         }
-        Ok(Tree { device: base.metadata()?.dev(), base, name })
+        Ok(Tree { mount: MountId::of(&base)?, base, name })
+    }
+
+    fn check_mount(&self, file: &File) -> io::Result<()> {
+        if MountId::of(file)? == self.mount { Ok(()) } else { Err(ErrorKind::CrossesDevices.into()) }
     }
 
     /// The directory of a path below the top, and its name there. The empty path is the top.
@@ -85,13 +129,15 @@ impl Tree {
             dir = open_in(&dir, name.as_bytes(), OFlag::O_PATH | OFlag::O_DIRECTORY)?;
             name = next;
         }
+        self.check_mount(&dir)?;
         Ok((dir, name))
     }
 
     pub fn pin(&self, path: &Path) -> io::Result<Pinned> {
         let (dir, name) = self.place(path)?;
         let pinned = Pinned::of(&dir, name)?;
-        if pinned.metadata()?.dev() == self.device { Ok(pinned) } else { Err(ErrorKind::CrossesDevices.into()) }
+        self.check_mount(&pinned.0)?;
+        Ok(pinned)
     }
 
     /// Opens a regular file or a directory for reading. The access time stays, if the user may ask for that.

@@ -45,6 +45,7 @@ pub struct Plan {
 }
 
 /// The names that were removed before the chosen removal.
+#[derive(Debug)]
 pub struct Earlier {
     pub count: usize,
     /// When the last removal among them has begun, in seconds since 1970.

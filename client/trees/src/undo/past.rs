@@ -1,74 +1,119 @@
 //! A past moment, as the mount shows it to this user. The mount checks her permissions, and keeps all keys.
 
-use crate::cli::mounted::diff::names::Name;
+use super::tree::{MountId, open_path};
+use crate::diff::names::Name;
+use crate::files::patiently;
 use bytes::Bytes;
 use holdfast_fuse::control;
 use holdfast_proto::pb::past_request::Ask;
 use holdfast_proto::pb::{self, Digest};
+use holdfast_proto::stat;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::collections::{BTreeMap, HashSet};
+use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
-use std::path::Path;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-const BUSY_PAUSE: Duration = Duration::from_millis(100);
 /// A backup that follows the volume has saved a change long before this.
 const SAVE_WAIT_MAX_S: i64 = 10;
 const SAVE_POLL: Duration = Duration::from_millis(500);
+
+/// So many inodes fit into one request, and so many files with their names.
+const INODES_MAX: usize = 512;
+const FILES_MAX: usize = 25;
+
+/// The state that a path is to get.
+#[derive(Clone, Debug)]
+pub enum State {
+    /// That of a second since 1970, from the backups.
+    Time(i64),
+    /// The same, or the last saved one if the backups have a gap then. ENOENT: they begin later.
+    LastSaved(i64),
+    /// That of a path below the top of a snapshot.
+    Snapshot { top: PathBuf, below: PathBuf },
+}
 
 pub struct Past {
     /// The moment ends when it is closed.
     dir: Arc<File>,
     pub opened: pb::PastOpened,
+    pub is_snapshot: bool,
+    /// Set for a snapshot that this user, and not root, has taken. All files in it belong to that user.
+    pub maker: Option<u32>,
     /// The mount has ended the moment, for example because it has a new process.
     is_lost: AtomicBool,
 }
 
+fn open_dir(dir: &Path) -> io::Result<File> {
+    File::options().read(true).custom_flags(libc::O_DIRECTORY).open(dir)
+}
+
 /// The topmost directory of a path's mount that the user can open, and the rest of the path.
 fn open_topmost(path: &Path) -> io::Result<(File, &Path)> {
-    let device_of = |path: &Path| fs::symlink_metadata(path).ok().filter(fs::Metadata::is_dir).map(|dir| dir.dev());
-    let dirs = || path.ancestors().filter_map(|dir| Some((dir, device_of(dir)?)));
-    let device = dirs().next().ok_or(ErrorKind::NotFound)?.1;
-    let of_mount: Vec<_> = dirs().take_while(|(_, other)| *other == device).collect();
-    let open = |dir: &Path| File::options().read(true).custom_flags(libc::O_DIRECTORY).open(dir).ok();
+    let mount_of = |dir: &Path| MountId::of(&open_path(dir).ok()?).ok();
+    let dirs = || path.ancestors().filter_map(|dir| Some((dir, mount_of(dir)?)));
+    let mount = dirs().next().ok_or(ErrorKind::NotFound)?.1;
+    let of_mount: Vec<_> = dirs().take_while(|(_, other)| *other == mount).collect();
+    let open = |dir: &Path| open_dir(dir).ok();
     let topmost = of_mount.into_iter().rev().find_map(|(dir, _)| Some((open(dir)?, path.strip_prefix(dir).ok()?)));
     topmost.ok_or_else(|| io::Error::from_raw_os_error(libc::EACCES))
 }
 
-/// Repeats a request while the mount has no room for it.
-fn patiently<T>(mut ask: impl FnMut() -> io::Result<T>) -> io::Result<T> {
-    loop {
-        match ask() {
-            Err(error) if error.kind() == ErrorKind::ResourceBusy => std::thread::sleep(BUSY_PAUSE),
-            answer => return answer,
-        }
-    }
-}
-
 fn file_of(digest: &Digest) -> Option<pb::PastFile> {
-    Some(pb::PastFile { ino: digest.ino, ticket: digest.ticket, dir: digest.dir, name: digest.name.clone() })
+    let ino = if digest.snapshot_ino == 0 { digest.ino } else { digest.snapshot_ino };
+    Some(pb::PastFile { ino, ticket: digest.ticket, dir: digest.dir, name: digest.name.clone() })
 }
 
 impl Past {
     /// `path` comes from `tree::resolve`.
-    pub fn open(path: &Path, at: i64) -> io::Result<Past> {
-        let (dir, below) = open_topmost(path)?;
-        let open = pb::PastOpen { at, path: Bytes::copy_from_slice(below.as_os_str().as_bytes()) };
+    pub fn open(path: &Path, state: &State) -> io::Result<Past> {
+        let ((dir, below), at) = match state {
+            State::Time(at) | State::LastSaved(at) => (open_topmost(path)?, *at),
+            State::Snapshot { top, below } => ((open_dir(top)?, below.as_path()), 0),
+        };
+        let is_snapshot = matches!(state, State::Snapshot { .. });
+        let accepts_earlier = matches!(state, State::LastSaved(_));
+        let open = pb::PastOpen {
+            at,
+            path: Bytes::copy_from_slice(below.as_os_str().as_bytes()),
+            is_snapshot,
+            accepts_earlier,
+        };
         let request = pb::PastRequest { ask: Some(Ask::Open(open)), ..Default::default() };
         let opened = patiently(|| control::call(&dir, request.clone()))?.opened.unwrap_or_default();
         if !opened.refusal.is_empty() {
             return Err(io::Error::other(opened.refusal));
         }
-        Ok(Past { dir: Arc::new(dir), opened, is_lost: AtomicBool::new(false) })
+        let mut past = Past { dir: Arc::new(dir), opened, is_snapshot, maker: None, is_lost: AtomicBool::new(false) };
+        past.opened.top = past.opened.top.as_ref().map(|top| past.identified(top)).transpose()?;
+        if let Some(top) = past.opened.top.as_ref().filter(|_| is_snapshot) {
+            // Only root's snapshots are uncharged.
+            past.maker = past.attr(top)?.filter(|attr| !attr.uncharged).map(|attr| attr.uid);
+        }
+        Ok(past)
     }
 
-    pub fn device(&self) -> io::Result<u64> {
-        Ok(self.dir.metadata()?.dev())
+    /// The attributes of a name, also if the user may not read its contents.
+    fn attr(&self, name: &Digest) -> io::Result<Option<pb::Attr>> {
+        Ok(self.ask(&self.dir, file_of(name), Ask::Entry(true))?.entry.and_then(|entry| entry.attr))
+    }
+
+    /// The same name. In a snapshot, it gets the number of the inode that it shows, by which the present knows it.
+    pub fn identified(&self, name: &Digest) -> io::Result<Digest> {
+        if !self.is_snapshot || name.snapshot_ino != 0 {
+            return Ok(name.clone());
+        }
+        let source = self.attr(name)?.and_then(|attr| stat::source_ino(attr.generation));
+        Ok(Digest { ino: source.unwrap_or(name.ino), snapshot_ino: name.ino, ..name.clone() })
+    }
+
+    pub fn mount(&self) -> io::Result<MountId> {
+        MountId::of(&self.dir)
     }
 
     pub fn is_lost(&self) -> bool {
@@ -111,11 +156,40 @@ impl Past {
         Ok(all)
     }
 
-    /// Fills a new file of the right size. `advance` hears how many further bytes are done.
-    pub fn copy(&self, from: &Digest, to: &File, advance: &dyn Fn(u64)) -> io::Result<()> {
+    /// Those of these inodes that had a name outside of the trash. A snapshot does not know that.
+    pub fn existed(&self, inos: &[u64]) -> io::Result<HashSet<u64>> {
+        let ask = |inos: &[u64]| Ask::Existed(pb::PastInodes { inos: inos.to_vec() });
+        self.selected(inos.chunks(INODES_MAX).map(ask))
+    }
+
+    /// The inodes of those of these files that the volume still has with the same data.
+    pub fn unchanged(&self, files: &[&Digest]) -> io::Result<HashSet<u64>> {
+        let ask = |files: &[&Digest]| {
+            Ask::Unchanged(pb::PastFiles { files: files.iter().copied().filter_map(file_of).collect() })
+        };
+        self.selected(files.chunks(FILES_MAX).map(ask))
+    }
+
+    fn selected(&self, asks: impl Iterator<Item = Ask>) -> io::Result<HashSet<u64>> {
+        let mut all = HashSet::new();
+        for ask in asks {
+            all.extend(self.ask(&self.dir, None, ask)?.inodes.unwrap_or_default().inos);
+        }
+        Ok(all)
+    }
+
+    /// Gives a new, empty directory the quota that one of the past had.
+    pub fn restore_quota(&self, from: &Digest, to: &File) -> io::Result<()> {
+        self.ask(to, file_of(from), Ask::Quota(true)).map(drop)
+    }
+
+    /// Gives a file of the right size the data of one of the past. `is_empty`: it has only holes. `advance` hears how
+    /// many further bytes are done.
+    pub fn copy(&self, from: &Digest, to: &File, is_empty: bool, advance: &dyn Fn(u64)) -> io::Result<()> {
         let mut offset = 0;
         while offset < from.size {
-            let step = self.ask(to, file_of(from), Ask::CopyFrom(offset))?.step.unwrap_or_default();
+            let ask = Ask::Copy(pb::PastCopy { from: offset, is_empty });
+            let step = self.ask(to, file_of(from), ask)?.step.unwrap_or_default();
             let next = step.next.unwrap_or(from.size);
             advance(next - offset);
             offset = next;
@@ -158,6 +232,6 @@ impl Past {
 pub fn unreadable() -> io::Error {
     io::Error::other(
         "you could not read it at that time, or may not read it now; if it is gone, only its owner or that of its \
-         directory gets it back",
+         directory gets it back, or `holdfast untrash` for whoever has removed it",
     )
 }

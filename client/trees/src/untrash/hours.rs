@@ -1,7 +1,7 @@
 //! Reads `.trash` through the kernel, as only root can: its hours, and the names that were removed in each. That is for
 //! entries without a record of their removal. Changes nothing.
 
-use crate::cli::mounted::files::failed;
+use crate::files::failed;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_proto::limits::XATTR_VALUE_BYTES_MAX;

@@ -1,15 +1,15 @@
 //! What has become of the steps of one run.
 
 use super::plan::{Step, is_by_command, is_dir, is_link};
+use crate::progress::Progress;
 use holdfast_proto::pb::Removal;
-use indicatif::ProgressBar;
 use std::collections::HashSet;
 use std::io;
 use std::path::PathBuf;
 
 pub const TAKEN: &str = "something of that name is there: choose another one with --to";
 
-pub struct Tally {
+pub struct Tally<'a> {
     pub count: u64,
     /// Names that stay in the trash and are no failure, because a newer file has the name.
     pub taken_count: u64,
@@ -19,11 +19,11 @@ pub struct Tally {
     accepts_taken: bool,
     /// Directories that have not come back.
     lost_dirs: HashSet<u64>,
-    progress: ProgressBar,
+    progress: &'a dyn Progress,
 }
 
-impl Tally {
-    pub fn new(accepts_taken: bool, progress: ProgressBar) -> Tally {
+impl<'a> Tally<'a> {
+    pub fn new(accepts_taken: bool, progress: &'a dyn Progress) -> Tally<'a> {
         Tally { count: 0, taken_count: 0, missing: Vec::new(), accepts_taken, lost_dirs: HashSet::new(), progress }
     }
 

@@ -6,7 +6,7 @@ use super::batches::Target;
 use super::hours::{self, Kind, Length, Removed};
 use super::plan::{Found, Plan, Step};
 use super::tally::Tally;
-use crate::cli::mounted::files::failed;
+use crate::files::failed;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_fuse::control;
@@ -104,7 +104,7 @@ impl Renames {
     }
 
     /// `top`: the path that the top has, or gets.
-    pub fn run(&mut self, found: &Found, plan: &Plan, target: &Target<'_>, top: &Path, tally: &mut Tally) {
+    pub fn run(&mut self, found: &Found, plan: &Plan, target: &Target<'_>, top: &Path, tally: &mut Tally<'_>) {
         for step in &plan.steps {
             let removal = &found.removals[step.at];
             let outcome = match (step.path.parent(), target.top) {
@@ -159,7 +159,7 @@ impl Renames {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use indicatif::ProgressBar;
+    use crate::progress::Unwatched;
 
     #[test]
     fn nothing_follows_a_link_that_takes_the_place_of_its_directory() {
@@ -175,7 +175,7 @@ mod tests {
         let mut first = found.plan_present(top_ino, Some(0));
         let second = Plan { steps: first.steps.split_off(1), ..Plan::default() };
         let target = Target { dir: &File::open(&top).expect("opens"), top: None, ino: top_ino };
-        let mut tally = Tally::new(false, ProgressBar::hidden());
+        let mut tally = Tally::new(false, &Unwatched);
         renames.run(&found, &first, &target, &top, &mut tally);
         fs::rename(top.join("d"), top.join("aside")).expect("renames");
         std::os::unix::fs::symlink(&foreign, top.join("d")).expect("links");

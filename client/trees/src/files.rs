@@ -1,8 +1,7 @@
-//! Files below the paths that a command is given, and the failures of such a command.
+//! Files below the paths that a command is given, and the errors of requests about them.
 
-use super::entry::{self, Entry};
+use crate::entry::{self, Entry};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::journal;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::control;
 use nix::errno::Errno;
@@ -23,6 +22,17 @@ pub fn is_passed_over(error: &io::Error) -> bool {
 /// for all files there.
 pub fn is_unserved(error: &io::Error) -> bool {
     error.raw_os_error() == Some(libc::ENOTTY) || control::is_too_old(error)
+}
+
+/// Repeats a request while the mount has no room for it.
+pub fn patiently<T>(mut ask: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    const PAUSE: std::time::Duration = std::time::Duration::from_millis(100);
+    loop {
+        match ask() {
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => std::thread::sleep(PAUSE),
+            answer => return answer,
+        }
+    }
 }
 
 pub fn failed(path: &Path, error: &io::Error) -> ClientError {
@@ -53,30 +63,6 @@ pub fn unanswered(path: &Path, error: &io::Error) -> ClientError {
         _ => return failed(path, error),
     };
     ClientError::Failed(format!("{}: {why}", path.printable()))
-}
-
-/// The failures of a command that goes on behind them, as rm(1) and cp(1) do. Each gets its line on stderr.
-#[derive(Debug, Default)]
-pub struct Failures {
-    last: Option<ClientError>,
-}
-
-impl Failures {
-    pub fn add(&mut self, error: ClientError) {
-        if let Some(earlier) = self.last.replace(error) {
-            journal::print_error(&format!("holdfast: {}", earlier.to_string().replace('\n', " ")));
-        }
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.last.is_none()
-    }
-
-    /// # Errors
-    /// The last failure, which is not printed yet.
-    pub fn end(self) -> Result<(), ClientError> {
-        self.last.map_or(Ok(()), Err)
-    }
 }
 
 /// Opens the directory that has the last name of a path, and returns that name too.

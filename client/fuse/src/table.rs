@@ -1,12 +1,13 @@
 //! The mount table (/proc/self/mountinfo).
 
-use super::SUBTYPE;
 use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_vfs::process::mounts::unescape;
 use holdfast_vfs::{Device, process};
 use std::path::{Path, PathBuf};
 
+/// The mount table shows the type "fuse.holdfast".
+pub(crate) const SUBTYPE: &str = "holdfast";
 pub(crate) const PATH: &str = "/proc/self/mountinfo";
 
 /// The fields that we need of one line of mountinfo, see proc(5).
@@ -66,7 +67,7 @@ fn parse_all(text: Vec<u8>) -> Vec<MountEntry> {
 }
 
 /// The directories on which a filesystem is mounted. Without /proc, there are none.
-pub(super) fn dirs_of(device: Device) -> Vec<PathBuf> {
+pub(crate) fn dirs_of(device: Device) -> Vec<PathBuf> {
     read().unwrap_or_default().into_iter().filter(|entry| entry.device == device).map(|entry| entry.dir).collect()
 }
 
@@ -101,7 +102,7 @@ pub fn resolve(dir: &Path) -> Result<PathBuf, ClientError> {
     }
 }
 
-pub(super) fn is_dead_mount(error: &std::io::Error) -> bool {
+pub(crate) fn is_dead_mount(error: &std::io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::ENOTCONN | libc::ECONNABORTED | libc::EIO | libc::ESTALE))
 }
 

@@ -2,8 +2,8 @@
 //! path is visited twice, however many links lead to it. Where it can, the mount walks a directory and does its small
 //! files by itself.
 
-use crate::cli::mounted::entry::Entry;
-use crate::cli::mounted::files::{failed, is_passed_over};
+use crate::entry::Entry;
+use crate::files::{failed, is_passed_over};
 use holdfast_common::error::ClientError;
 use holdfast_fuse::{control, table};
 use holdfast_proto::pb::WarmupWalkRequest;

@@ -1,6 +1,6 @@
 //! Compares the bytes of two files of one size. It reads only the ranges in which they show different slices.
 
-use crate::cli::mounted::files::next_data;
+use crate::files::next_data;
 use holdfast_fuse::control;
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::pb::{Piece, PiecesRequest};

@@ -2,11 +2,12 @@
 //!
 //! Invariant: where a user cannot give an inode its owner or group, nobody else gains a permission or a privilege.
 
+use super::id_map::IdMap;
 use super::past::Past;
-use holdfast_proto::acl::Acl;
+use holdfast_proto::acl::{Acl, Tag};
 use holdfast_proto::limits::XATTR_VALUE_BYTES_MAX;
 use holdfast_proto::pb::{self, Digest, FileKind};
-use holdfast_proto::xattr::ACL_ACCESS;
+use holdfast_proto::xattr::{ACL_ACCESS, is_acl};
 use nix::errno::Errno;
 use nix::fcntl::AT_FDCWD;
 use nix::sys::stat::{UtimensatFlags, utimensat};
@@ -22,19 +23,47 @@ use std::path::Path;
 
 type Xattrs = BTreeMap<Vec<u8>, Vec<u8>>;
 
+/// What stat(2) shows for an id that a user namespace does not map.
+const OVERFLOW_ID: u32 = 65_534;
+
 /// Who runs the command.
 pub struct User {
     pub uid: u32,
     groups: Vec<u32>,
     pub is_root: bool,
     sees_trusted: bool,
+    uids: IdMap,
+    gids: IdMap,
 }
 
 impl User {
     pub fn of(opened: &pb::PastOpened) -> User {
         let groups = getgroups().unwrap_or_default().into_iter().chain([getegid()]).map(|gid| gid.as_raw()).collect();
         let is_root = opened.is_root && geteuid().is_root();
-        User { uid: geteuid().as_raw(), groups, is_root, sees_trusted: opened.sees_trusted }
+        User {
+            uid: geteuid().as_raw(),
+            groups,
+            is_root,
+            sees_trusted: opened.sees_trusted,
+            uids: IdMap::parse(&opened.uid_map),
+            gids: IdMap::parse(&opened.gid_map),
+        }
+    }
+
+    /// Whether the user may set the mode and the times of an inode.
+    pub fn owns(&self, inode: &Metadata) -> bool {
+        self.is_root || inode.uid() == self.uid
+    }
+
+    /// An ACL as getxattr(2) would show it in the user's namespace.
+    fn shown_acl(&self, value: &[u8]) -> Option<Vec<u8>> {
+        let shown = |tag| match tag {
+            Tag::User(uid) => Tag::User(self.uids.inside(uid).unwrap_or(u32::MAX)),
+            Tag::Group(gid) => Tag::Group(self.gids.inside(gid).unwrap_or(u32::MAX)),
+            other => other,
+        };
+        let acl = Acl::parse(value).ok().flatten().filter(|_| !self.uids.is_identity())?;
+        Some(acl.map_tags(shown).encode())
     }
 
     /// Labels of SELinux come from the machine's policy.
@@ -61,10 +90,23 @@ impl Attributes {
     /// Also: the user could not read the inode.
     pub fn read(past: &Past, of: &Digest, user: &User) -> io::Result<Attributes> {
         let entry = past.entry(of)?;
-        let attr = entry.attr.unwrap_or_default();
+        let mut attr = entry.attr.unwrap_or_default();
+        attr.uid = user.uids.inside(attr.uid).unwrap_or(OVERFLOW_ID);
+        attr.gid = user.gids.inside(attr.gid).unwrap_or(OVERFLOW_ID);
         let mut xattrs = if attr.xattrs == 0 { Xattrs::new() } else { past.xattrs(of)? };
         xattrs.retain(|name, _| user.restores(name));
+        for (_, value) in xattrs.iter_mut().filter(|(name, _)| is_acl(name)) {
+            if let Some(shown) = user.shown_acl(value) {
+                *value = shown;
+            }
+        }
         Ok(Attributes { attr, target: entry.target.into(), xattrs })
+    }
+
+    /// Takes the owner and the group of an inode of the present, where the past does not know them.
+    pub fn keep_owner_of(&mut self, live: &Metadata) {
+        self.attr.uid = live.uid();
+        self.attr.gid = live.gid();
     }
 
     /// What this user can make of an inode of the present.
@@ -86,7 +128,7 @@ impl Attributes {
             attr.gid = live.gid();
             attr.mode = attr.mode & !(libc::S_ISGID | 0o077) | of_both << 3 | of_both;
         }
-        if live.is_dir() && live.uid() != user.uid {
+        if !user.owns(live) {
             attr.mtime = Some(mtime_of(live));
         }
         wanted
