@@ -53,8 +53,12 @@ fn a_node_sizes_itself_by_its_cgroup_and_warns_when_that_is_nearly_full() {
     let mut ballast = process::spawn(cgroup.inside(&ballast)).expect("starts");
     // A limit that follows an earlier sample has no room for the rest of the ballast, and the kernel kills it.
     let has_ballast = |bytes: &usize| *bytes > before + BALLAST_BYTES - 8 * MIB;
-    let used = wait_for("the ballast", || gauge(&cluster, "memory_used_bytes").filter(has_ballast));
-    cgroup.set_limit(used + used / 10);
-    wait_logged(&cluster, NEARLY_REACHED);
+    wait_for("the ballast", || gauge(&cluster, "memory_used_bytes").filter(has_ballast));
+    // The use may still fall by more than its distance from the warning, so the limit follows it.
+    wait_for(NEARLY_REACHED, || {
+        let used = gauge(&cluster, "memory_used_bytes").filter(|bytes| *bytes > BALLAST_BYTES)?;
+        cgroup.set_limit(used + used / 10);
+        cluster.node(1).log().contains(NEARLY_REACHED).then_some(())
+    });
     ballast.kill().and(ballast.wait()).expect("ends");
 }
