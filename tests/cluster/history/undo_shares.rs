@@ -63,7 +63,7 @@ fn open_questions_block_no_undo_and_can_still_be_answered() {
         done
         works timeout 20 holdfast undo $A/thesis --at $AT --dry-run; says "M $A/thesis"
         touch go
-        for asker in ${askers[@]}; do wait $asker; done
+        for asker in "${askers[@]}"; do wait $asker; done
         [ -z "$(find $A/400? -name new)" ]"#;
     scene.sh(&format!("{FUNCTIONS}{script}"));
 }
