@@ -76,7 +76,7 @@ pub fn bin(name: &str) -> PathBuf {
     assert!(
         path.exists(),
         "{} is not there: build it with `cargo build --workspace --bins`, or those with faults with \
-         `cargo build --workspace --features faults --bin metad-faulty --bin holdfast-faulty` (`make ci` does)",
+         `cargo build --workspace --features faults,faulty --bin metad-faulty --bin holdfast-faulty` (`make ci` does)",
         path.display()
     );
     path

@@ -99,9 +99,10 @@ fn machines_by_init() {
     run("MACHINES_SET=init tests/suites/machines.sh init");
 }
 
+/// The soak runs all pages.
 #[test]
 fn examples_of_the_manual() {
-    run("MACHINES_SET=manual DNS_DELAY=0 tests/suites/machines.sh manual");
+    run("MACHINES_SET=manual DNS_DELAY=0 tests/suites/machines.sh manual --sample");
 }
 
 #[test]

@@ -15,7 +15,7 @@ use std::process::Command;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Needs the binaries of `cargo build --workspace --features faults --bin metad-faulty --bin holdfast-faulty`. \
+    after_help = "Needs the binaries of `cargo build --workspace --features faults,faulty --bin metad-faulty --bin holdfast-faulty`. \
                   Prints a table, and `N passed, N failed` at the end."
 )]
 pub struct Plant {

@@ -3,6 +3,7 @@
 # docs/operate, as printed.
 #
 #   tests/suites/machines.sh manual [PAGE...]     such as use/quotas; default: all. KEEP=1 leaves the last one's machines
+#   tests/suites/machines.sh manual --sample      a quarter of the pages, and those that the last commits have changed
 #
 # Each page begins with a new copy of one installation. meta1 has run `holdfast init data`, and meta2, meta3 and client1
 # have joined. Each other machine that the page names has only the package. All have the users ann and bob, who are in
@@ -228,10 +229,23 @@ with_log() {
   "${@:2}" >"$log" 2>&1 </dev/null || { tail -n 40 "$log"; false; }
 }
 
-# run_manual [PAGE...]
+# sample_of PAGE...: prints every fourth page, from one that the commit's hash chooses, and the pages that the last
+# commits have changed.
+sample_of() {
+  local commits_max=10 number changed page
+  number=$((16#$(git -C "$root" rev-parse HEAD | cut -c 1)))
+  changed=$(git -C "$root" log --max-count "$commits_max" --name-only --format=)
+  for page; do
+    if ((number++ % 4 == 0)) || grep -qxF "docs/$page" <<<"$changed"; then echo "$page"; fi
+  done
+}
+
+# run_manual [PAGE... | --sample]
 run_manual() {
   local pages=("$@") page
-  [ $# != 0 ] || mapfile -t pages < <(cd "$root/docs" && printf '%s\n' {start,use,operate}/*.md)
+  [[ $# != 0 && $1 != --sample ]] || mapfile -t pages < <(cd "$root/docs" && printf '%s\n' {start,use,operate}/*.md)
+  [ "${1:-}" != --sample ] || mapfile -t pages < <(sample_of "${pages[@]}")
+  check "there are pages" test "${#pages[@]}" != 0
   check "the package" make_package
   check "an image with the package" prepare_image
   check "an installation" with_log installation save_installation
