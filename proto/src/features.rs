@@ -162,6 +162,10 @@ pub enum Feature {
     WriteHistory,
     /// A client's next session may commit the slices of one that has timed out, and `gc` spares them meanwhile.
     SliceTakeover,
+    /// The record of a removal has the name of the program.
+    ProgramNames,
+    /// A truncation or a copy can depend on the data version of its file.
+    ExpectedVersions,
 }
 
 impl Feature {
@@ -192,7 +196,7 @@ impl Feature {
             OrphanUse | WideDelegations | Listings => 8,
             DerivedKeys | BackupFindings => 8,
             TrashLimit | SnapshotSchedules | UsageReports | UserQueries => 8,
-            WriteHistory | SliceTakeover => 9,
+            WriteHistory | SliceTakeover | ProgramNames | ExpectedVersions => 9,
         }
     }
 

@@ -30,6 +30,7 @@ pub mod places;
 pub mod probes;
 pub mod range_lock;
 mod redact;
+pub mod removal;
 pub mod replicas;
 pub mod role_keys;
 pub mod schedules;

@@ -203,6 +203,7 @@ fn of_files(random: &mut StdRng, session: u64) -> Op {
             mtime: maybe(random, time),
             by_handle: random.random(),
             kill_priv: random.random(),
+            expected_version: None,
         }),
         1 | 2 => {
             let slices = (0..random.random_range(0..4)).map(|_| slice(random, session)).collect();
@@ -234,6 +235,7 @@ fn of_files(random: &mut StdRng, session: u64) -> Op {
             ino_out: self::ino(random),
             offset_out: place(random),
             len: place(random),
+            expected_version: None,
         }),
         5 => {
             let piece = |random: &mut StdRng| {

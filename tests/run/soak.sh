@@ -59,6 +59,7 @@ disasters HOLDFAST_SEED=$((round * 100)) HOLDFAST_SEEDS=100 tests/run/test.sh -P
 owners HOLDFAST_SEED=$((round * 300)) HOLDFAST_SEEDS=300 HOLDFAST_ROUNDS=40 tests/run/test.sh -P slow --test replica careless
 weeks HOLDFAST_SEED=$((round * 30)) HOLDFAST_SEEDS=30 HOLDFAST_ROUNDS=40 tests/run/test.sh -P slow --test replica passing_weeks
 moments rm -rf target/moments && mkdir target/moments && cd target/moments && PATH=\$OLDPWD/target/debug:\$PATH HOLDFAST_SEED=$round HOLDFAST_ROUNDS=200 python3 -B ../../tests/replica/moments.py
+undo HOLDFAST_SEED=$((round * 20 + 3)) HOLDFAST_SEEDS=20 tests/run/test.sh -P slow --ignore-default-filter --test cluster no_mishap what_a_copy
 manual tests/suites/machines.sh manual
 databases tests/suites/databases.sh 60
 remount tests/suites/remount.sh remount 60

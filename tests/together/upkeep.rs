@@ -105,6 +105,7 @@ fn undo(world: &World, round: u64) {
     let script = "dir=upkeep/undone; cp -a source $ONE/$dir; sync $ONE/$dir/below/noise $ONE/$dir
         holdfast backup --keep 1; at=$(holdfast backup --list | tail -n 1 | cut -d ' ' -f 1); sleep 1
         echo other >$ONE/$dir/below/noise; sync $ONE/$dir/below/noise
+        holdfast versions $OTHER/$dir/below/noise | grep backup
         holdfast undo $OTHER/$dir --at $at --yes; diff -r source $ONE/$dir; rm -r $ONE/$dir";
     world.sh(round, script);
 }
@@ -115,6 +116,7 @@ fn clone(world: &World, round: u64) {
         "clone() {{ holdfast clone $* 2>why || {{ cat why; grep -q 'again' why && holdfast clone $*; }} }}
         clone --read-only $ONE/work/sqlite $ONE/upkeep/snapshot >&2
         clone $OTHER/upkeep/snapshot $OTHER/upkeep/clone >&2
+        : >$OTHER/upkeep/clone/db; holdfast undo $OTHER/upkeep/clone --at $OTHER/upkeep/snapshot --yes >&2
         holdfast rmr $ONE/upkeep/snapshot >&2
         sqlite3 $ONE/upkeep/clone/db {CHECK_DATABASE}
         holdfast rmr $OTHER/upkeep/clone >&2"

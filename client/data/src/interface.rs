@@ -3,6 +3,7 @@
 
 use crate::committer::Reclaim;
 use crate::compactor::CompactionLimit;
+use crate::loose_pieces::LoosePieces;
 use crate::loss::Losses;
 use crate::reclaimer::DeletionGuard;
 use crate::slice_ids::SliceIds;
@@ -27,6 +28,12 @@ impl<M: MetaApi> Data<M> {
     /// For the owner of a policy that decides which files to fetch ahead.
     pub fn prefetcher(&self) -> Arc<Prefetcher<M>> {
         self.prefetcher.clone()
+    }
+
+    /// For one commit under the present session.
+    pub fn loose_pieces(&self) -> LoosePieces<'_> {
+        let session = SessionId::of(&**self.files.meta());
+        LoosePieces { uploader: &self.uploader, slice_ids: self.slice_ids(), session }
     }
 
     /// As `BlockStore::longest_block_wait`.

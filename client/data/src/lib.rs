@@ -65,6 +65,7 @@ mod hand_over;
 mod inode;
 mod interface;
 mod layout;
+pub mod loose_pieces;
 mod loss;
 mod open_file;
 mod owners;

@@ -158,6 +158,10 @@ impl Uploader {
         stage.drain(ino.map(Ino::get)).await.map_err(|error| self.upload_error(error))
     }
 
+    pub(crate) fn block_bytes(&self) -> u32 {
+        self.config.block_bytes
+    }
+
     /// Stores a block of a new slice, and returns its checksum.
     pub(crate) async fn put_packed(&self, slice_id: u64, index: u32, block: Bytes) -> Result<u32, ClientError> {
         let name = BlockName { slice_id, index, len: block.len() as u32 };

@@ -65,6 +65,10 @@ pub fn unanswered(path: &Path, error: &io::Error) -> ClientError {
     ClientError::Failed(format!("{}: {why}", path.printable()))
 }
 
+pub fn open_dir(dir: &Path) -> io::Result<File> {
+    File::options().read(true).custom_flags(libc::O_DIRECTORY).open(dir)
+}
+
 /// Opens the directory that has the last name of a path, and returns that name too.
 ///
 /// # Errors
@@ -76,7 +80,7 @@ pub fn open_above(path: &Path) -> io::Result<(File, &[u8])> {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "the path must end with a name, not with . or .."));
     };
     let above = path.parent().filter(|above| !above.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    Ok((File::options().read(true).custom_flags(libc::O_DIRECTORY).open(above)?, name))
+    Ok((open_dir(above)?, name))
 }
 
 /// The whole path of one below `top`. An empty one is the top itself, and gets no slash.

@@ -3,6 +3,7 @@
 //!
 //! Invariant: nothing here reads arguments, prints or asks the user.
 
+pub mod clone;
 pub mod diff;
 pub mod entry;
 pub mod files;

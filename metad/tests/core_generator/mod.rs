@@ -226,6 +226,7 @@ impl Generator {
             mtime: self.some(time),
             by_handle: self.id() == 0,
             kill_priv: self.id() == 0,
+            expected_version: None,
         }
     }
 
@@ -245,7 +246,14 @@ impl Generator {
     fn copy_file_range(&mut self) -> pb::CopyFileRangeOp {
         let len = self.one_of(&[0, 1, 3_000, 20_000, 100_000_000, u64::MAX]);
         let (offset_in, offset_out) = (self.offset(), self.offset());
-        pb::CopyFileRangeOp { ino_in: self.ino(), offset_in, ino_out: self.ino(), offset_out, len }
+        pb::CopyFileRangeOp {
+            ino_in: self.ino(),
+            offset_in,
+            ino_out: self.ino(),
+            offset_out,
+            len,
+            expected_version: None,
+        }
     }
 
     fn set_lock(&mut self) -> pb::SetLockOp {

@@ -360,7 +360,7 @@ impl TestFs {
     /// Copies from (inode, offset) to (inode, offset).
     pub fn copy(&mut self, from: (u64, u64), to: (u64, u64), len: u64) -> Answer<pb::RangeReply> {
         let ((ino_in, offset_in), (ino_out, offset_out)) = (from, to);
-        self.mutate(pb::CopyFileRangeOp { ino_in, offset_in, ino_out, offset_out, len })
+        self.mutate(pb::CopyFileRangeOp { ino_in, offset_in, ino_out, offset_out, len, expected_version: None })
     }
 
     pub fn hold(&mut self, through_index: u64, inos: &[u64]) {

@@ -188,7 +188,7 @@ fn a_token_sends_only_what_its_lists_name() {
     }
     scene.identity = scene.world.token(scene.admin, ROOT_INO, 0).expect("creates");
     let reader = scene.world.open(&scene.identity).expect("opens");
-    let names = ["source", "group", "scan_slices", "inline", "deleted_slices", "digests", "quotas", "tokens", "proxy"];
+    let names = ["source", "group", "scan_slices", "inline", "deleted_slices", "listings", "quotas", "tokens", "proxy"];
     let asks: Vec<_> = blank_asks().into_iter().filter(|ask| names.contains(&ask_name(ask))).collect();
     assert_eq!(asks.len(), names.len());
     for ask in asks.into_iter().chain([pb::ListVolumesQuery::default().into_wire()]) {

@@ -1,8 +1,10 @@
-//! Removals: what the trash has from some directories. A user learns only of the names that she has removed herself.
+//! Removals: what the trash has from some directories. A user learns only of the names that she has removed herself,
+//! and of the time at which another user has last removed something there.
 
 use super::View;
 use crate::apply::context::Ruling;
 use crate::store::codec::Record;
+use crate::store::records::Stamp;
 use crate::store::removal_record::{self, Removal};
 use crate::store::{keys, read};
 use holdfast_proto::pb;
@@ -22,6 +24,8 @@ pub fn answer(view: &View<'_>, creds: &pb::Creds, query: &pb::RemovalsQuery) -> 
             let has_name = query.name.is_empty() || query.name == removal.name;
             if has_name && removal_record::is_open_to(&removal, creds, query.of_all) {
                 reply.removals.push(removal);
+            } else if has_name && (!query.name.is_empty() || !(removal.was_replaced || removal.is_transient())) {
+                reply.withheld = reply.withheld.into_iter().chain(removal.time).max_by_key(|time| Stamp::from(*time));
             }
             read_count += 1;
             Ok(if read_count < RECORDS_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })

@@ -46,7 +46,7 @@ reads stats $M
 reads top vol
 renews debug $M --output debug.tar.gz
 changes rmr $M/copy --if-exists
-changes untrash $M/copy
+changes untrash $M/copy --if-exists
 holdfast backup vol; at=$(holdfast backup vol --list | tail -n 1 | cut -d ' ' -f 1); sleep 1; rm $M/copy/new
 changes undo $M/copy --at $at --yes
 changes import $M/imported --bucket ./source

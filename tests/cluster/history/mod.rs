@@ -15,4 +15,5 @@ mod undo_consent;
 mod undo_inodes;
 mod undo_shares;
 pub mod untrash;
+mod untrash_choice;
 mod versions;

@@ -145,7 +145,7 @@ fn untrash_brings_back_a_whole_tree() {
     untrash(&photos.join("a/b"), &["--to", &to.to_string_lossy()]).ok("untrash --to");
     assert_eq!(fs::read(to.join("deep")).unwrap(), vec![3; 200_000]);
     assert_eq!(fs::read_to_string(photos.join("a/b")).unwrap(), "mine");
-    untrash(&photos, &[]).ok("nothing more to bring back");
+    untrash(&photos, &["--if-exists"]).ok("nothing more to bring back");
 
     // The mounted directory itself.
     fs::remove_dir_all(&to).unwrap();

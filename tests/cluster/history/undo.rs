@@ -1,11 +1,12 @@
-//! `holdfast undo` and `holdfast untrash` for users: a model (undo_model.py), and what it does not draw.
+//! `holdfast undo` and `holdfast untrash` for users: two judges (undo_model.py and undo_mishaps.py), and what they do
+//! not draw.
 
 use crate::security::renewal::Site;
 use holdfast_proto::bugs::Bug;
 use holdfast_tests::process::{self, env_number};
 use holdfast_tests::scene::Scene;
 
-const JUDGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/history/undo_model.py");
+pub(super) const JUDGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/history");
 
 /// `user` runs a command as the owner of the directory $H. `save` makes a backup, and sets $AT to its time.
 pub(super) const FUNCTIONS: &str = r#"
@@ -20,31 +21,40 @@ pub(super) fn scene(mount_flags: &str) -> Scene {
     scene
 }
 
-fn judge(seed: u64) -> String {
-    format!("python3 {JUDGE} {} . $A {seed}", process::bin("holdfast").display())
+fn judge(name: &str, seed: u64) -> String {
+    format!("python3 -B {JUDGES}/undo_{name}.py {} . $A {seed}", process::bin("holdfast").display())
 }
 
-fn judge_seeds(mount_flags: &str, first: u64) {
-    let scene = scene(mount_flags);
+fn judge_seeds(name: &str, mount_flags: &str, first: u64) {
     for seed in (env_number("HOLDFAST_SEED", first)..).take(env_number("HOLDFAST_SEEDS", 1) as usize) {
-        scene.sh(&judge(seed));
+        scene(mount_flags).sh(&judge(name, seed));
     }
 }
 
 #[test]
 fn undo_and_untrash_give_what_a_copy_on_a_local_disk_has() {
-    judge_seeds("", 1);
+    judge_seeds("model", "", 1);
 }
 
 #[test]
 fn undo_and_untrash_give_what_a_copy_on_a_local_disk_has_with_writeback() {
-    judge_seeds("--writeback", 2);
+    judge_seeds("model", "--writeback", 2);
+}
+
+#[test]
+fn no_mishap_costs_the_present() {
+    judge_seeds("mishaps", "", 1);
+}
+
+#[test]
+fn no_mishap_costs_the_present_with_writeback() {
+    judge_seeds("mishaps", "--writeback", 2);
 }
 
 #[cfg(feature = "faults")]
 fn assert_found(bug: Bug, fault: &str) {
     process::plant(bug);
-    scene("").sh(&format!("fails 1 {}; says '{fault}'", judge(2)));
+    scene("").sh(&format!("fails 1 {}; says '{fault}'", judge("model", 2)));
 }
 
 #[cfg(feature = "faults")]

@@ -57,6 +57,25 @@ fn a_removed_tree_comes_out_of_the_trash_but_a_changed_file_stays_there() {
 }
 
 #[test]
+fn a_directory_that_only_a_snapshot_has_comes_back_in_a_few_log_entries() {
+    let script = r#"
+        applied() { holdfast cluster status --json | jq .nodes[0].applied; }
+        seen() { find $1 -mindepth 1 -printf '%P %n %U %G %m %T@ %l\n' | sort; }
+        user sh -ec "cd $H; mkdir -p d/e mixed; for n in \$(seq 100); do echo \$n | tee d/e/\$n >mixed/\$n; done
+            ln d/e/1 inner; ln d/e/2 d/twin; ln -s e d/link; setfattr -n user.note -v 1 d/e/3"
+        chown 4002:50 $H/mixed/1; before=$(seen $H); holdfast snapshot $H; snapshot=$(ls $H/.snapshots)
+        remove() { rm -r $1; find $A/.trash -mindepth 2 -delete; }
+        remove $H/d; first=$(applied)
+        user holdfast undo $H --at $snapshot --yes
+        [ $(($(applied) - first)) -lt 40 ]; [ "$(seen $H)" = "$before" ]; getfattr -n user.note $H/d/e/3
+        remove $H/mixed; fails 1 user holdfast undo $H --at $snapshot --yes; says 'mixed/1: it is back as your own'
+        remove $H/mixed; holdfast undo $H/mixed --at $snapshot --yes; holdfast undo $H/d --at $snapshot --to $A/copy
+        diff -r $H $H/.snapshots/$snapshot; diff -r $H/d $A/copy; [ $(stat -c %u $H/mixed/1) = 4002 ]
+    "#;
+    run(&scene(""), script);
+}
+
+#[test]
 fn only_overwritten_data_is_stored_again_and_every_reader_sees_it() {
     let script = r#"
         holdfast quota set $H --capacity 30M; noise 20M >then; truncate -s 25M then; cp --sparse=always then $H/f

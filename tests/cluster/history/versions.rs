@@ -26,3 +26,14 @@ fn each_listed_command_brings_its_version_and_no_closed_one_is_listed() {
     "#;
     scene("").sh(&format!("{FUNCTIONS}{script}"));
 }
+
+#[test]
+fn a_list_without_the_backups_is_a_failure() {
+    let script = r#"
+        echo 1 | tee $H/f; holdfast snapshot $H; echo 1 >$H/new; save; echo 2 | tee $H/{f,new}; sleep 1
+        find $BUCKET/backup-vol -type f -name 'part-*' -exec truncate -s 9 {} +
+        fails 1 holdfast versions $H/f; says 'may lack versions from the backups'; says .snapshots
+        fails 1 holdfast versions $H/new; if says 'no earlier version'; then exit 1; fi
+    "#;
+    scene("").sh(&format!("{FUNCTIONS}{script}"));
+}

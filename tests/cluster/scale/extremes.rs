@@ -138,7 +138,14 @@ impl ExtremeClient {
             }
             _ => {
                 let (ino_out, offset_out) = (self.file(), near);
-                let op = pb::CopyFileRangeOp { ino_in: ino, offset_in: 0, ino_out, offset_out, len: COPY_BYTES_MAX };
+                let op = pb::CopyFileRangeOp {
+                    ino_in: ino,
+                    offset_in: 0,
+                    ino_out,
+                    offset_out,
+                    len: COPY_BYTES_MAX,
+                    expected_version: None,
+                };
                 self.client.mutate(creds, op).await.map(|answer| answer.reply.attr)
             }
         }

@@ -334,7 +334,7 @@ impl<M: MetaApi> Fs for OpsFs<M> {
         let mut done = 0;
         loop {
             let (offset_in, offset_out, len) = (from.1 + done, to.1 + done, len - done);
-            let op = pb::CopyFileRangeOp { ino_in, offset_in, ino_out, offset_out, len };
+            let op = pb::CopyFileRangeOp { ino_in, offset_in, ino_out, offset_out, len, expected_version: None };
             match self.mutate(op)?.done {
                 0 => return Ok(done),
                 more => done += more,

@@ -28,6 +28,7 @@ mod table;
 pub use hold::Hold;
 pub use request::{Living, Pinned, Request, parse_at};
 pub use state::State;
+pub use table::RecentParts;
 
 use crate::choice::{Choice, take_key};
 use crate::completeness::Unsaved;
@@ -144,13 +145,14 @@ impl Past {
             operator.remark(&format!("reading {} objects with the changes since {}", changes.len(), backup.made()));
         }
         let objects = Objects::new(backups, &backup.name(), listed);
-        let table = Table::open(objects, &backup, &changes, time, request.spares_disk);
+        let table = Table::open(objects, &backup, &changes, time, request.spares_disk, request.recent_parts.as_ref());
         let state = async { State::open(table.await?, &settings).await }.await;
         // A mount goes on with its old process if a new one fails.
         if let Some(hold) = hold.as_ref().filter(|_| state.is_err() && request.pinned.is_none()) {
             hold.release().await;
         }
         let state = state?;
+        request.recent_parts.iter().for_each(|recent| recent.keep(&state.table));
         operator.tell(&format!("volume \"{volume}\" as it was at {}", time::show(time)));
         let pinned = Pinned { backup: backup.name(), changes: changes.len() as u64, hold_id, time };
         Ok(Past { state, settings, time, unsaved, pinned, hold })

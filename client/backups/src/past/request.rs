@@ -1,5 +1,6 @@
 //! Which past state is wanted, and the backup that has it. The choice between two histories is never silent.
 
+use super::table::RecentParts;
 use crate::choice::{self, Choice};
 use crate::completeness;
 use crate::store::Stored;
@@ -26,6 +27,8 @@ pub struct Request {
     pub pinned: Option<Pinned>,
     /// The state takes at most a quarter of the free space of its temporary disk, because any user may ask for it.
     pub spares_disk: bool,
+    /// Set by a reader of one volume that opens many states.
+    pub recent_parts: Option<RecentParts>,
 }
 
 /// Names one state for good. The notes of a mount have it, so the numbers of its fields never change.

@@ -18,7 +18,7 @@ const REMOVED: u32 = u32::MAX;
 /// Other programs share the disk, so this much of it stays free.
 const FREE_BYTES_MIN: u64 = 64 << 20;
 
-/// The file with all runs of one state.
+/// The file with the runs of one backup's parts, or of one state's changes.
 pub struct Scratch {
     file: File,
     end: AtomicU64,

@@ -21,7 +21,7 @@ const SESSION: u64 = 1;
 const SESSION_KEY: u64 = 1;
 
 pub struct State {
-    table: Arc<Table>,
+    pub(super) table: Arc<Table>,
     added: Changes,
 }
 

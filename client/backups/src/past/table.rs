@@ -13,7 +13,7 @@ use futures::{StreamExt, TryStreamExt};
 use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::task;
 use holdfast_rules::store::{StoreError, Visit};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::{Mutex, Semaphore};
 
@@ -23,6 +23,8 @@ const LOADS_MAX: usize = 2;
 const CHANGES_REQUESTS_MAX: u64 = 32;
 /// A part that has failed is not fetched again for so long.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
+/// The parts that no state uses stay for at most so long.
+const LINGER_MAX: Duration = Duration::from_secs(5);
 /// The first key of an empty part, which is the last one. No kind of record has this number.
 const END: &[u8] = &[0xff];
 
@@ -35,11 +37,68 @@ struct Part {
     failure: Mutex<Option<(Instant, ClientError)>>,
 }
 
+/// The parts of one backup, which all its states have in common.
+pub struct Parts {
+    backup: String,
+    scratch: Scratch,
+    all: Vec<Part>,
+}
+
+/// The parts of the state that was opened last. `holdfast versions` opens one state after the other, and most of the
+/// time for each would go into the same parts.
+#[derive(Clone, Debug, Default)]
+pub struct RecentParts(Arc<parking_lot::Mutex<Weak<Parts>>>);
+
+impl RecentParts {
+    fn of(&self, backup: &Backup) -> Option<Arc<Parts>> {
+        self.0.lock().upgrade().filter(|parts| parts.backup == backup.name())
+    }
+
+    /// Only for a table that has proven to be readable.
+    pub(super) fn keep(&self, table: &Table) {
+        let parts = table.parts.clone();
+        let earlier = std::mem::replace(&mut *self.0.lock(), Arc::downgrade(&parts));
+        if earlier.upgrade().is_some_and(|earlier| Arc::ptr_eq(&earlier, &parts)) {
+            return;
+        }
+        task::spawn(async move {
+            tokio::time::sleep(LINGER_MAX).await;
+            while Arc::strong_count(&parts) > 1 {
+                tokio::time::sleep(LINGER_MAX).await;
+            }
+        });
+    }
+}
+
+impl Parts {
+    async fn open(
+        objects: &Objects,
+        backup: &Backup,
+        spares_disk: bool,
+        recent: Option<&RecentParts>,
+    ) -> Result<Arc<Parts>, ClientError> {
+        if let Some(parts) = recent.and_then(|recent| recent.of(backup)) {
+            return Ok(parts);
+        }
+        let warn = |error: &ClientError| tracing::warn!(%error, "cannot read the backup's index: searching its parts");
+        let mut first_keys = load_index(objects, backup).await.inspect_err(warn).unwrap_or_default().into_iter();
+        let part = |name: &String| Part {
+            object: format!("{}/{name}", backup.name()),
+            first_key: first_keys.next().map(OnceLock::from).unwrap_or_default(),
+            run: OnceLock::new(),
+            failure: Mutex::default(),
+        };
+        let scratch = Scratch::new(spares_disk).map_err(disk_error)?;
+        Ok(Arc::new(Parts { backup: backup.name(), scratch, all: backup.parts.iter().map(part).collect() }))
+    }
+}
+
 pub struct Table {
     objects: Arc<Objects>,
+    /// Has the changes.
     scratch: Arc<Scratch>,
     changes: Run,
-    parts: Vec<Part>,
+    parts: Arc<Parts>,
     loads: Semaphore,
 }
 
@@ -54,28 +113,22 @@ async fn blocking<T: Send + 'static>(
 }
 
 impl Table {
-    /// Applies the changes until the end of the second `time`. `spares_disk`: as in `Request`.
+    /// Applies the changes until the end of the second `time`. `spares_disk` and `recent`: as in `Request`.
     pub async fn open(
         objects: Objects,
         backup: &Backup,
         changes: &[Numbered],
         time: i64,
         spares_disk: bool,
+        recent: Option<&RecentParts>,
     ) -> Result<Table, ClientError> {
         let objects = Arc::new(objects);
         let scratch = Arc::new(Scratch::new(spares_disk).map_err(disk_error)?);
-        let (changes, index) =
-            tokio::join!(load_changes(&objects, &scratch, changes, time), load_index(&objects, backup));
-        let warn = |error: &ClientError| tracing::warn!(%error, "cannot read the backup's index: searching its parts");
-        let mut first_keys = index.inspect_err(warn).unwrap_or_default().into_iter();
-        let part = |name: &String| Part {
-            object: format!("{}/{name}", backup.name()),
-            first_key: first_keys.next().map(OnceLock::from).unwrap_or_default(),
-            run: OnceLock::new(),
-            failure: Mutex::default(),
-        };
-        let parts = backup.parts.iter().map(part).collect();
-        Ok(Table { objects, scratch, changes: changes?, parts, loads: Semaphore::new(LOADS_MAX) })
+        let (changes, parts) = tokio::try_join!(
+            load_changes(&objects, &scratch, changes, time),
+            Parts::open(&objects, backup, spares_disk, recent)
+        )?;
+        Ok(Table { objects, scratch, changes, parts, loads: Semaphore::new(LOADS_MAX) })
     }
 
     /// Loads the part that `StoreError::Unknown` has named. The load goes on if its caller gives up.
@@ -85,7 +138,7 @@ impl Table {
     }
 
     async fn load_once(self: Arc<Self>, number: usize) -> Result<(), ClientError> {
-        let part = &self.parts[number];
+        let part = &self.parts.all[number];
         let mut failure = part.failure.lock().await;
         if part.run.get().is_some() {
             return Ok(());
@@ -104,8 +157,8 @@ impl Table {
     }
 
     fn store(&self, number: usize, body: Bytes) -> Result<(), ClientError> {
-        let part = &self.parts[number];
-        let mut writer = Writer::new(&self.scratch);
+        let part = &self.parts.all[number];
+        let mut writer = Writer::new(&self.parts.scratch);
         let mut last_key = Bytes::new();
         self.objects.records(&part.object, body, None, |record| {
             if record.0 <= last_key {
@@ -125,17 +178,21 @@ impl Table {
     }
 
     pub fn reader(&self) -> Reader<'_> {
-        Reader { table: self, blocks: BlockCache::new(&self.scratch) }
+        Reader {
+            table: self,
+            changed_blocks: BlockCache::new(&self.scratch),
+            blocks: BlockCache::new(&self.parts.scratch),
+        }
     }
 
     fn first_key(&self, number: usize) -> Result<&[u8], StoreError> {
-        let Some(part) = self.parts.get(number) else { return Ok(END) };
+        let Some(part) = self.parts.all.get(number) else { return Ok(END) };
         part.first_key.get().map(|key| &**key).ok_or(StoreError::Unknown(number as u64))
     }
 
     /// The part that would have a key. Without an index, this binary search loads the parts on its way.
     fn part_of(&self, key: &[u8]) -> Result<usize, StoreError> {
-        let mut candidates = 0..self.parts.len();
+        let mut candidates = 0..self.parts.all.len();
         while candidates.len() > 1 {
             let middle = candidates.start.midpoint(candidates.end);
             match self.first_key(middle)? <= key {
@@ -150,19 +207,21 @@ impl Table {
 /// The table for one query. `StoreError::Unknown` has the number of a part that must be loaded first.
 pub struct Reader<'a> {
     table: &'a Table,
+    changed_blocks: BlockCache<'a>,
+    /// Those of the parts.
     blocks: BlockCache<'a>,
 }
 
 impl Reader<'_> {
     /// Visits the records of [start, end) in order.
     pub fn scan(&self, start: &[u8], end: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        let Reader { table, blocks } = self;
+        let Reader { table, changed_blocks, blocks } = self;
         let unreadable = |source| StoreError::Io { context: "read the temporary file".to_owned(), source };
         let mut stops_at = |(key, value): &Record| value.as_ref().is_some_and(|value| visit(key, value).is_break());
-        let mut changes = table.changes.range(blocks, start, end);
+        let mut changes = table.changes.range(changed_blocks, start, end);
         let mut change = changes.next_record().map_err(unreadable)?;
         let mut from = start;
-        for (number, part) in table.parts.iter().enumerate().skip(table.part_of(start)?) {
+        for (number, part) in table.parts.all.iter().enumerate().skip(table.part_of(start)?) {
             if from >= end {
                 break;
             }

@@ -31,11 +31,15 @@ fn wire(pairs: &BTreeMap<Bytes, Bytes>) -> Vec<pb::StatePair> {
     pairs.iter().map(|(key, value)| pb::StatePair { key: key.clone(), value: value.clone() }).collect()
 }
 
-/// A backup of many parts with changes, and the state that they give.
-async fn table(dir: &std::path::Path, random: &mut StdRng, has_index: bool) -> (Arc<Table>, BTreeMap<Bytes, Bytes>) {
+fn backups_in(dir: &std::path::Path) -> Backups {
     let mut storage = pb::Storage { kind: "file".into(), url: dir.to_string_lossy().into(), ..Default::default() };
     storage.options.insert("no_sync".into(), "true".into());
-    let backups = Backups::open(&storage, "photos", KeyRing::default()).expect("opens");
+    Backups::open(&storage, "photos", KeyRing::default()).expect("opens")
+}
+
+/// A backup of many parts with changes, and the state that they give.
+async fn table(dir: &std::path::Path, random: &mut StdRng, has_index: bool) -> (Arc<Table>, BTreeMap<Bytes, Bytes>) {
+    let backups = backups_in(dir);
     backups.store.prepare().await.expect("prepares");
     let mut backup = Backup::of(&pb::VolumeSettings::default(), 100);
     let mut state = random_pairs(random, 500);
@@ -59,7 +63,7 @@ async fn table(dir: &std::path::Path, random: &mut StdRng, has_index: bool) -> (
     let changes = backups.stored().await.expect("lists").remove(0).changes.usable;
     let listed = backups.store.list("").await.expect("lists");
     let objects = Objects::new(backups, &backup.name(), listed);
-    (Arc::new(Table::open(objects, &backup, &changes, 101, false).await.expect("opens")), state)
+    (Arc::new(Table::open(objects, &backup, &changes, 101, false, None).await.expect("opens")), state)
 }
 
 async fn scan(table: &Arc<Table>, start: &[u8], end: &[u8], limit: usize) -> Vec<(Bytes, Bytes)> {
@@ -84,7 +88,7 @@ async fn every_range_is_that_of_the_state_and_one_key_loads_few_parts() {
         let has_index = seed % 2 == 0;
         let (table, state) = table(dir.path(), &mut random, has_index).await;
         scan(&table, &key(100), &key(101), 1).await;
-        let loaded = table.parts.iter().filter(|part| part.run.get().is_some()).count();
+        let loaded = table.parts.all.iter().filter(|part| part.run.get().is_some()).count();
         assert!(loaded <= if has_index { 1 } else { 5 }, "seed {seed}: {loaded} parts");
         for _ in 0..200 {
             let first = random.random_range(0..KEYS);
@@ -94,4 +98,20 @@ async fn every_range_is_that_of_the_state_and_one_key_loads_few_parts() {
             assert!(found.iter().map(|(key, value)| (key, value)).eq(state.range(range).take(limit)), "seed {seed}");
         }
     }
+}
+
+#[tokio::test]
+async fn the_next_state_of_a_backup_has_the_loaded_parts_and_its_own_changes() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (changed, _) = table(dir.path(), &mut StdRng::seed_from_u64(1), true).await;
+    scan(&changed, &key(0), &key(KEYS), KEYS as usize).await;
+    let recent = RecentParts::default();
+    recent.keep(&changed);
+    drop(changed);
+    let backups = backups_in(dir.path());
+    let backup = backups.stored().await.expect("lists").remove(0).backup;
+    let no_objects = Objects::new(backups, &backup.name(), Vec::new());
+    let unchanged = Table::open(no_objects, &backup, &[], 100, false, Some(&recent)).await.expect("opens");
+    let found = scan(&Arc::new(unchanged), &key(0), &key(KEYS), KEYS as usize).await;
+    assert!(found.into_iter().eq(random_pairs(&mut StdRng::seed_from_u64(1), 500)));
 }

@@ -105,7 +105,7 @@ impl<M: MetaApi> Source<M> {
         match self.meta.query(&self.creds, ask).await.map(|answer| answer.reply.listings) {
             Ok(pages) if (1..=starts.len()).contains(&pages.len()) => pages.into_iter().map(Ok).map(outcome).collect(),
             Ok(_) => vec![Err(ClientError::Protocol("a reply has no listing, or too many".to_owned()))],
-            // The holder of a token may not send this query.
+            // The holder of a token may ask only for digests.
             Err(ClientError::Refused(FsErrno::Access)) => self.list_singly(starts).await,
             Err(error) => vec![outcome(Err(error))],
         }

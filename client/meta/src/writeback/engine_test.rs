@@ -370,7 +370,7 @@ impl Deed {
             15 => {
                 let (ino_in, ino_out) = (file(fs)?, find(fs, &[&self.to[..], &[self.new_name]].concat())?);
                 let (offset_in, offset_out, len) = (number % 7, number % 11, 5 + number % 90);
-                pb::CopyFileRangeOp { ino_in, offset_in, ino_out, offset_out, len }.into_wire()
+                pb::CopyFileRangeOp { ino_in, offset_in, ino_out, offset_out, len, expected_version: None }.into_wire()
             }
             16 => {
                 let (mode, offset, len) = (if number.is_multiple_of(2) { 3 } else { 0 }, number % 20, 1 + number % 40);

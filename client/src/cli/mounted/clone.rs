@@ -2,12 +2,10 @@
 //! the caller's rights.
 
 use crate::cli::output::Output;
-use crate::cli::terminal::spinner;
-use bytes::Bytes;
+use crate::cli::terminal::Shown;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::control;
-use holdfast_proto::pb;
 use holdfast_trees::files::{failed, open_above};
 use serde_json::json;
 use std::fs::File;
@@ -15,7 +13,6 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
 const EXAMPLES: &str = "\
 DST appears whole or not at all, and others may go on writing in SRC. Modes, times, links and extended attributes are
@@ -28,9 +25,6 @@ Examples:
   holdfast rmr /mnt/data/db-before-upgrade
 
 Exit codes: 0 done; 1 failed; 2 wrong usage.";
-
-/// Pause while the volume has too many clones under way.
-const BUSY_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -70,24 +64,9 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
 
 /// Clones `source` to a name in a directory. Returns the number of files and directories.
 pub(super) fn copy(source: &File, target: (&File, &[u8]), read_only: bool) -> io::Result<u64> {
-    let (dir, name) = target;
-    let mut request = pb::CloneTreeRequest { name: Bytes::copy_from_slice(name), read_only, id: 0 };
-    let progress = spinner("cloning");
-    let outcome = loop {
-        match control::call_with_source(dir, Some(source), request.clone()) {
-            Ok(reply) if reply.is_whole => break Ok(reply.count),
-            Ok(reply) => {
-                request.id = reply.id;
-                progress.set_message(format!("cloning: {} files and directories", reply.count));
-            }
-            Err(error) if error.raw_os_error() == Some(libc::EBUSY) => {
-                progress.set_message("waiting for other clones");
-                std::thread::sleep(BUSY_PAUSE);
-            }
-            Err(error) => break Err(error),
-        }
-    };
-    progress.finish_and_clear();
+    let progress = Shown::spinner("cloning");
+    let outcome = holdfast_trees::clone::copy(source, target, read_only, &progress);
+    progress.bar().finish_and_clear();
     outcome
 }
 

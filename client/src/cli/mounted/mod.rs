@@ -14,6 +14,7 @@ pub mod stats;
 pub mod summary;
 pub mod undo;
 pub mod untrash;
+mod version_list;
 pub mod versions;
 pub mod warmup;
 pub mod who;

@@ -1,13 +1,18 @@
 //! Carries a plan out, with ordinary system calls. So the kernel decides what the user may change.
 //!
 //! Invariant: a new file gets its name only when it has all its data and attributes. A directory is no more open while
-//! it is filled than it was, or will be. Names are removed only after all else has come back.
+//! it is filled than it was, or will be. Names are removed only after all else has come back. Only a plan that finds
+//! nothing but the past below a directory opens it to further users.
 
 use super::attributes::{Attributes, set_mode};
+use super::discards::{Discarded, Discards};
 use super::job::Job;
 use super::plan::{Action, Failures, Item, is_dir};
+use super::renames::aside_name;
 use super::snapshots::NewerSnapshots;
-use super::tree::{Pinned, in_parallel, path_of, replaced};
+use super::trash;
+use super::tree::{Changed, Pinned, in_parallel, path_of, replaced};
+use holdfast_daemon::printable::AsPrintable;
 use holdfast_daemon::units::show_size;
 use holdfast_proto::name::cookie;
 use holdfast_proto::pb::{Digest, FileKind};
@@ -44,6 +49,7 @@ pub struct Applier<'a> {
     inos: Mutex<HashMap<&'a Path, u64>>,
     /// The items whose new inodes lack flags. Those would forbid the rest of the work, so they come last.
     flagged: Mutex<Vec<(&'a Item, IFlags)>>,
+    discards: Discards<'a>,
     failures: Mutex<Failures>,
     copied_bytes: AtomicU64,
 }
@@ -69,6 +75,7 @@ impl<'a> Applier<'a> {
             items,
             inos,
             flagged: Mutex::default(),
+            discards: Discards::default(),
             failures: Mutex::default(),
             copied_bytes: AtomicU64::new(0),
         }
@@ -84,8 +91,9 @@ impl<'a> Applier<'a> {
         self.by_level(changed, false, &|item| self.prepare(item).or(Ok(())));
     }
 
-    /// `is_whole`: the plan has all that must come back.
-    pub fn run(self, is_whole: bool) -> Applied {
+    /// `unplanned`: the paths that the plan could not compare. `is_fresh`: the run has waited neither for the user nor
+    /// for a backup since the plan.
+    pub fn run(self, unplanned: &Failures, is_fresh: bool) -> Applied {
         let of_files = |action| self.such(|item| item.action == action && !is_dir(&item.past));
         self.prepare_dirs();
         self.each(&self.such(Item::is_in_the_way), &|item| Err(in_the_way(item)));
@@ -95,15 +103,17 @@ impl<'a> Applier<'a> {
         self.each(&of_files(Action::Write), &|item| self.write(item));
         self.each(&of_files(Action::Adjust), &|item| self.adjust(item));
         self.each(&self.such(|item| matches!(item.action, Action::Link(_))), &|item| self.link(item));
-        let is_all_back = is_whole && self.failures.lock().is_empty();
+        let is_all_back = unplanned.is_empty() && self.failures.lock().is_empty();
         let newer = self.such(|item| item.action == Action::Remove).into_iter();
         let (removed, spared): (Vec<_>, Vec<_>) = newer.partition(|item| is_all_back || is_unfinished(item));
-        self.by_level(removed, true, &|item| self.remove(item));
-        let staying = self.such(|item| item.action == Action::Stay).into_iter().chain(spared.iter().copied());
-        let failed = self.such(|item| item.live.is_some() && self.failures.lock().contains_key(&item.path));
-        let above_staying: HashSet<&Path> = staying.chain(failed).flat_map(|item| item.path.ancestors()).collect();
+        let (removed_dirs, removed_files): (Vec<_>, Vec<_>) = removed.into_iter().partition(|item| is_dir(&item.live));
+        self.each(&removed_files, &|item| self.remove(item));
+        self.discards.saved().iter().for_each(|saved| self.rescue(saved));
+        self.by_level(removed_dirs, true, &|item| self.remove(item));
+        let above_present = self.above_present(unplanned);
         let snapshots = NewerSnapshots::since(self.job.past.opened.time);
-        let finish = |item: &'a Item| self.finish_dir(item, above_staying.contains(&*item.path), &snapshots);
+        let finish =
+            |item: &'a Item| self.finish_dir(item, !is_fresh || above_present.contains(&*item.path), &snapshots);
         self.by_level(self.such(|item| is_dir(&item.past)), true, &finish);
         for (item, flags) in self.flagged.lock().iter() {
             if let Err(error) = self.add_flags(item, *flags) {
@@ -112,6 +122,13 @@ impl<'a> Applier<'a> {
             }
         }
         Applied { failures: self.failures.into_inner(), spared_count: spared.len() }
+    }
+
+    /// The directories below which the plan has found something that the past does not have.
+    fn above_present<'p>(&'p self, unplanned: &'p Failures) -> HashSet<&'p Path> {
+        let differing = self.such(|item| item.live.is_some() && !matches!(item.action, Action::Keep | Action::Adjust));
+        let unknown = unplanned.keys().filter(|path| self.job.tree.pin(path).is_ok());
+        differing.into_iter().map(|item| &item.path).chain(unknown).flat_map(|path| path.ancestors()).collect()
     }
 
     /// Leaves out the items that have failed, and those below them.
@@ -157,13 +174,13 @@ impl<'a> Applier<'a> {
         let pinned = self.job.tree.pin(&item.path)?.expect(self.ino_at(&item.path)?)?;
         let live = pinned.metadata()?;
         let mut mode = if self.job.user.is_root { live.mode() } else { live.mode() | 0o700 };
-        if item.what.contains(&"owner") || item.what.contains(&"xattrs") {
-            mode &= !0o077;
-        } else if item.what.contains(&"mode") {
-            mode &= self.job.attributes(item)?.attr.mode | !0o077;
-        }
-        if self.job.user.is_root && item.what.contains(&"owner") {
-            chown(pinned.path(), Some(self.job.user.uid), None)?;
+        if item.action == Action::Adjust && is_dir(&item.past) && item.what != ["mtime"] {
+            let past = self.job.attributes(item)?;
+            let has_other_users = item.what.contains(&"owner") || past.has_other_acl(&pinned.path(), self.job.user);
+            mode &= if has_other_users { !0o077 } else { past.attr.mode | !0o077 };
+            if self.job.user.is_root && past.attr.uid != live.uid() {
+                chown(pinned.path(), Some(self.job.user.uid), None)?;
+            }
         }
         if mode == live.mode() { Ok(()) } else { set_mode(&pinned.path(), mode) }
     }
@@ -171,11 +188,38 @@ impl<'a> Applier<'a> {
     fn remove(&self, item: &'a Item) -> io::Result<()> {
         let (dir, name) = self.place(item)?;
         let how = if is_dir(&item.live) { UnlinkatFlags::RemoveDir } else { UnlinkatFlags::NoRemoveDir };
-        let may = Pinned::of(&dir, name).and_then(|pinned| self.job.check_may_discard(&pinned));
-        match may.and_then(|()| Ok(unlinkat(&dir, name, how)?)) {
+        let removed = Pinned::of(&dir, name).and_then(|pinned| {
+            self.job.check_may_discard(&pinned)?;
+            let discarded = Discarded::open(item, &pinned);
+            self.job.present.change(&[&pinned], || Ok(unlinkat(&dir, name, how)?))?;
+            self.watch(discarded);
+            Ok(())
+        });
+        match removed {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             removed => removed,
         }
+    }
+
+    fn watch(&self, discarded: Option<Discarded<'a>>) {
+        discarded.and_then(|file| self.discards.watch(file)).iter().for_each(|saved| self.rescue(saved));
+    }
+
+    /// Brings back a file that another program has saved just as it was discarded.
+    fn rescue(&self, saved: &Discarded<'a>) {
+        let ino = saved.before.ino();
+        let rescued = self.place(saved.item).and_then(|(dir, name)| {
+            let put_at = |name: &OsStr| trash::take_back_file(&dir, name, ino).or_else(|_| saved.copy_to(&dir, name));
+            if put_at(name).is_ok() {
+                return Ok(Changed.to_string());
+            }
+            let aside = aside_name(name, ino);
+            put_at(&aside)?;
+            Ok(format!("it was saved while undo was running, and that version is in {}", aside.as_bytes().printable()))
+        });
+        let why =
+            rescued.unwrap_or_else(|error| format!("it was saved just as undo discarded it, and may be lost: {error}"));
+        self.job.incomplete.lock().insert(saved.item.path.clone(), why);
     }
 
     fn make_dir(&self, item: &'a Item) -> io::Result<()> {
@@ -192,45 +236,50 @@ impl<'a> Applier<'a> {
 
     fn adjust(&self, item: &'a Item) -> io::Result<()> {
         let pinned = self.pin(item)?;
-        self.job.present.check(&pinned.metadata()?)?;
         let attributes = self.job.attributes(item)?;
-        let applied = attributes.apply(&pinned.path(), self.job.user, item.action == Action::Write);
-        self.job.present.note(&pinned.metadata()?);
-        if item.action == Action::Write {
-            self.note_new(item, &attributes, &pinned.metadata()?);
-        }
-        applied
+        let apply = || attributes.apply(&pinned.path(), self.job.user, item.action == Action::Write);
+        self.job.present.change(&[&pinned], apply)?;
+        self.note_lacks(item, &attributes, &pinned.metadata()?);
+        Ok(())
     }
 
-    /// Files and snapshots that stay below a directory, and that it did not have, must not get the readers of its past.
-    fn finish_dir(&self, item: &'a Item, has_others: bool, snapshots: &NewerSnapshots) -> io::Result<()> {
-        let has_other_permissions = item.what.contains(&"mode") || item.what.contains(&"xattrs");
-        if has_other_permissions && item.action == Action::Adjust && !item.what.contains(&"owner") {
+    /// Files and snapshots that a directory did not have must not get the readers of its past. If this run has removed
+    /// all of them, the next plan opens the directory.
+    fn finish_dir(&self, item: &'a Item, may_have_others: bool, snapshots: &NewerSnapshots) -> io::Result<()> {
+        if item.action == Action::Adjust && item.what != ["mtime"] {
             let pinned = self.pin(item)?;
-            let opens = self.job.attributes(item)?.attr.mode & !pinned.metadata()?.mode() & 0o077 != 0;
-            if opens && (has_others || snapshots.are_in(&pinned.path())) {
+            let live = pinned.metadata()?;
+            let past = self.job.attributes(item)?.attr;
+            let gets_owner = self.job.user.is_root && past.uid != live.uid();
+            let opens = gets_owner || past.mode & !live.mode() & 0o077 != 0;
+            if opens && (may_have_others || snapshots.may_be_in(&pinned.path())) {
                 return Err(io::Error::other(
-                    "it stays closed, because it has files or snapshots that it did not have then",
+                    "it stays closed, because it may have files or snapshots that it did not have then",
                 ));
             }
         }
         self.adjust(item)
     }
 
-    /// Finds what a new inode lacks of that of the past.
-    fn note_new(&self, item: &'a Item, attributes: &Attributes, made: &std::fs::Metadata) {
-        if self.job.is_copy {
+    /// Finds what the inode of an item lacks of that of the past.
+    fn note_lacks(&self, item: &'a Item, attributes: &Attributes, now: &std::fs::Metadata) {
+        let is_new = item.live.as_ref().is_none_or(|live| live.ino != now.ino());
+        if self.job.is_copy || !(is_new || self.job.user.owns(now)) {
             return;
         }
         let attr = &attributes.attr;
         let flags: IFlags = FLAGS.iter().filter(|(mark, _)| attr.xattrs & mark != 0).map(|(_, flag)| *flag).collect();
-        if !flags.is_empty() && (made.is_file() || made.is_dir()) {
+        if is_new && !flags.is_empty() && (now.is_file() || now.is_dir()) {
             self.flagged.lock().push((item, flags));
         }
-        if made.uid() != attr.uid && self.job.past.maker.is_none() {
-            let why = format!("it is back as your own, and only root can give it to its owner, user {}", attr.uid);
-            self.job.incomplete.lock().insert(item.path.clone(), why);
-        }
+        let why = if now.uid() != attr.uid && self.job.past.maker.is_none() {
+            format!("it is back as your own, and only root can give it to its owner, user {}", attr.uid)
+        } else if now.gid() != attr.gid || (now.mode() & 0o7777 != attr.mode && !now.is_symlink()) {
+            format!("it is back, but only root can give it its group {} and its mode {:o}", attr.gid, attr.mode)
+        } else {
+            return;
+        };
+        self.job.incomplete.lock().insert(item.path.clone(), why);
     }
 
     fn add_flags(&self, item: &'a Item, flags: IFlags) -> io::Result<()> {
@@ -244,16 +293,20 @@ impl<'a> Applier<'a> {
         let attributes = self.job.attributes(item)?;
         let pinned = self.pin(item)?;
         self.job.check_may_discard(&pinned)?;
-        let file = match self.open_to_write(&pinned) {
+        let live = item.live.as_ref().ok_or(ErrorKind::NotFound)?;
+        let rewritten = self.job.present.change(&[&pinned], || {
+            let mut version = Some(live.data_version);
+            let filled = self.fill(&self.open_to_write(&pinned)?, past, &mut version);
+            // A request that fails may have changed the version too.
+            self.job.present.note_version(live.ino, version.filter(|_| filled.is_ok()));
+            filled?;
+            attributes.apply(&pinned.path(), self.job.user, false)
+        });
+        match rewritten {
             // A program that runs keeps its file.
-            Err(error) if error.kind() == ErrorKind::ExecutableFileBusy && past.nlink == 1 => return self.write(item),
-            file => file?,
-        };
-        let filled = self.fill(&file, past, false);
-        drop(file);
-        let applied = filled.and_then(|()| attributes.apply(&pinned.path(), self.job.user, false));
-        self.job.present.note(&pinned.metadata()?);
-        applied
+            Err(error) if error.kind() == ErrorKind::ExecutableFileBusy && past.nlink == 1 => self.write(item),
+            rewritten => rewritten.and_then(|()| pinned.metadata()).map(|now| self.note_lacks(item, &attributes, &now)),
+        }
     }
 
     /// The owner of a read-only file may write to it too.
@@ -271,11 +324,9 @@ impl<'a> Applier<'a> {
         }
     }
 
-    fn fill(&self, file: &File, past: &Digest, is_empty: bool) -> io::Result<()> {
-        if file.metadata()?.len() != past.size {
-            file.set_len(past.size)?;
-        }
-        self.job.past.copy(past, file, is_empty, &|bytes| {
+    /// `version`: as in `Past::copy`.
+    fn fill(&self, file: &File, past: &Digest, version: &mut Option<u64>) -> io::Result<()> {
+        self.job.past.copy(past, file, version, &|bytes| {
             let copied = self.copied_bytes.fetch_add(bytes, Relaxed) + bytes;
             self.job.progress.set_message(format!("{} are done; changing names:", show_size(copied)));
         })?;
@@ -285,9 +336,13 @@ impl<'a> Applier<'a> {
     /// Gives an item the inode that `make` makes under a name of its own. `make` returns the inode's number.
     fn put(&self, item: &'a Item, make: &dyn Fn(&File, &OsStr) -> io::Result<u64>) -> io::Result<()> {
         let (dir, name) = self.place(item)?;
-        let replaces = item.live.is_some();
-        let check = || if replaces { self.job.check_may_discard(&Pinned::of(&dir, name)?) } else { Ok(()) };
-        check()?;
+        let occupant = || -> io::Result<Option<Pinned>> {
+            let Some(_) = item.live else { return Ok(None) };
+            let occupant = Pinned::of(&dir, name)?;
+            self.job.check_may_discard(&occupant)?;
+            Ok(Some(occupant))
+        };
+        occupant()?;
         let unfinished = OsString::from(format!("{UNFINISHED}{:x}", cookie(name.as_bytes())));
         let discard = || unlinkat(&dir, &*unfinished, UnlinkatFlags::NoRemoveDir);
         let made = match make(&dir, &unfinished) {
@@ -296,11 +351,17 @@ impl<'a> Applier<'a> {
         };
         let named = made.and_then(|ino| {
             // Another run may use the same name.
-            self.job.present.note(&Pinned::of(&dir, &unfinished)?.expect(ino)?.metadata()?);
+            let made = Pinned::of(&dir, &unfinished)?.expect(ino)?;
+            if !matches!(item.action, Action::Link(_)) {
+                self.job.present.note(&made.metadata()?);
+            }
             // The copy may have taken long.
-            check()?;
-            let flags = if replaces { RenameFlags::empty() } else { RenameFlags::RENAME_NOREPLACE };
-            renameat2(&dir, &*unfinished, &dir, name, flags)?;
+            let occupant = occupant()?;
+            let flags = if occupant.is_some() { RenameFlags::empty() } else { RenameFlags::RENAME_NOREPLACE };
+            let discarded = occupant.as_ref().and_then(|occupant| Discarded::open(item, occupant));
+            let both: Vec<&Pinned> = occupant.iter().chain([&made]).collect();
+            self.job.present.change(&both, || Ok(renameat2(&dir, &*unfinished, &dir, name, flags)?))?;
+            self.watch(discarded);
             Ok(ino)
         });
         let ino = named.inspect_err(|_| _ = discard())?;
@@ -315,7 +376,7 @@ impl<'a> Applier<'a> {
             FileKind::Regular => self.write_file(dir, name, past, &attributes),
             _ => self.write_node(dir, name, &attributes),
         })?;
-        self.note_new(item, &attributes, &self.job.tree.pin(&item.path)?.metadata()?);
+        self.note_lacks(item, &attributes, &self.job.tree.pin(&item.path)?.metadata()?);
         Ok(())
     }
 
@@ -323,7 +384,8 @@ impl<'a> Applier<'a> {
         let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_CLOEXEC;
         let file = File::from(openat(dir, name, flags, PRIVATE)?);
         if past.size > 0 {
-            self.fill(&file, past, true)?;
+            file.set_len(past.size)?;
+            self.fill(&file, past, &mut None)?;
         }
         attributes.apply(&path_of(&file), self.job.user, true)?;
         Ok(file.metadata()?.ino())
@@ -355,7 +417,11 @@ impl<'a> Applier<'a> {
         let keeper = &self.items[keeper].path;
         let ino = self.ino_at(keeper)?;
         let (from_dir, from_name) = self.job.tree.place(keeper)?;
-        self.put(item, &|dir, name| Ok(linkat(&from_dir, from_name, dir, name, AtFlags::empty()).map(|()| ino)?))
+        let file = Pinned::of(&from_dir, from_name)?.expect(ino)?;
+        self.put(item, &|dir, name| {
+            self.job.present.change(&[&file], || Ok(linkat(&from_dir, from_name, dir, name, AtFlags::empty())?))?;
+            Ok(ino)
+        })
     }
 }
 

@@ -55,6 +55,11 @@ impl User {
         self.is_root || inode.uid() == self.uid
     }
 
+    /// Whether the user can make an inode with these ids of the volume.
+    pub fn may_give(&self, uid: u32, gid: u32) -> bool {
+        self.uids.is_identity() && (self.is_root || (uid == self.uid && self.groups.contains(&gid)))
+    }
+
     /// An ACL as getxattr(2) would show it in the user's namespace.
     fn shown_acl(&self, value: &[u8]) -> Option<Vec<u8>> {
         let shown = |tag| match tag {
@@ -145,6 +150,11 @@ impl Attributes {
             ("xattrs", read_xattrs(path, user).ok() != Some(xattrs)),
         ];
         Ok(all.into_iter().filter(|(_, differs)| *differs).map(|(what, _)| what).collect())
+    }
+
+    /// Whether an inode of the present has another access ACL, or one that cannot be read.
+    pub fn has_other_acl(&self, path: &Path, user: &User) -> bool {
+        read_xattrs(path, user).ok().is_none_or(|live| live.get(ACL_ACCESS) != self.xattrs.get(ACL_ACCESS))
     }
 
     /// Changes only what differs. `path` must lead to the inode whatever happens to its name. Only an inode that

@@ -1,4 +1,4 @@
-//! What all steps of a run that change the tree share: the checks before a change, and the making of a directory.
+//! What all steps of a run that change the tree share: the check before a removal, and the making of a directory.
 
 use super::attributes::{Attributes, User};
 use super::past::Past;
@@ -38,7 +38,6 @@ impl Job<'_> {
     /// write: she could not bring them back, and may not even know of them.
     pub fn check_may_discard(&self, inode: &Pinned) -> io::Result<()> {
         let about = inode.metadata()?;
-        self.present.check(&about)?;
         if self.user.owns(&about) || !about.is_file() {
             return Ok(());
         }

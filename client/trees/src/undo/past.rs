@@ -1,8 +1,8 @@
 //! A past moment, as the mount shows it to this user. The mount checks her permissions, and keeps all keys.
 
-use super::tree::{MountId, open_path};
+use super::tree::{Changed, MountId, open_path, path_of};
 use crate::diff::names::Name;
-use crate::files::patiently;
+use crate::files::{open_dir, patiently};
 use bytes::Bytes;
 use holdfast_fuse::control;
 use holdfast_proto::pb::past_request::Ask;
@@ -13,7 +13,6 @@ use std::collections::{BTreeMap, HashSet};
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -41,16 +40,14 @@ pub enum State {
 pub struct Past {
     /// The moment ends when it is closed.
     dir: Arc<File>,
+    /// The path whose past it is, below `dir`.
+    below: PathBuf,
     pub opened: pb::PastOpened,
     pub is_snapshot: bool,
     /// Set for a snapshot that this user, and not root, has taken. All files in it belong to that user.
     pub maker: Option<u32>,
     /// The mount has ended the moment, for example because it has a new process.
     is_lost: AtomicBool,
-}
-
-fn open_dir(dir: &Path) -> io::Result<File> {
-    File::options().read(true).custom_flags(libc::O_DIRECTORY).open(dir)
 }
 
 /// The topmost directory of a path's mount that the user can open, and the rest of the path.
@@ -89,18 +86,25 @@ impl Past {
         if !opened.refusal.is_empty() {
             return Err(io::Error::other(opened.refusal));
         }
-        let mut past = Past { dir: Arc::new(dir), opened, is_snapshot, maker: None, is_lost: AtomicBool::new(false) };
+        let mut past = Past {
+            dir: Arc::new(dir),
+            below: below.to_owned(),
+            opened,
+            is_snapshot,
+            maker: None,
+            is_lost: AtomicBool::new(false),
+        };
         past.opened.top = past.opened.top.as_ref().map(|top| past.identified(top)).transpose()?;
         if let Some(top) = past.opened.top.as_ref().filter(|_| is_snapshot) {
             // Only root's snapshots are uncharged.
-            past.maker = past.attr(top)?.filter(|attr| !attr.uncharged).map(|attr| attr.uid);
+            past.maker = past.any_entry(top)?.attr.filter(|attr| !attr.uncharged).map(|attr| attr.uid);
         }
         Ok(past)
     }
 
-    /// The attributes of a name, also if the user may not read its contents.
-    fn attr(&self, name: &Digest) -> io::Result<Option<pb::Attr>> {
-        Ok(self.ask(&self.dir, file_of(name), Ask::Entry(true))?.entry.and_then(|entry| entry.attr))
+    /// As `entry`, also if the user may not read the contents.
+    pub fn any_entry(&self, name: &Digest) -> io::Result<pb::PastEntry> {
+        Ok(self.ask(&self.dir, file_of(name), Ask::Entry(true))?.entry.unwrap_or_default())
     }
 
     /// The same name. In a snapshot, it gets the number of the inode that it shows, by which the present knows it.
@@ -108,8 +112,13 @@ impl Past {
         if !self.is_snapshot || name.snapshot_ino != 0 {
             return Ok(name.clone());
         }
-        let source = self.attr(name)?.and_then(|attr| stat::source_ino(attr.generation));
+        let source = self.any_entry(name)?.attr.and_then(|attr| stat::source_ino(attr.generation));
         Ok(Digest { ino: source.unwrap_or(name.ino), snapshot_ino: name.ino, ..name.clone() })
+    }
+
+    /// For a snapshot: where system calls find the past of a path below the top.
+    pub fn in_snapshot(&self, path: &Path) -> PathBuf {
+        path_of(&self.dir).join(&self.below).join(path)
     }
 
     pub fn mount(&self) -> io::Result<MountId> {
@@ -142,7 +151,7 @@ impl Past {
     }
 
     pub fn entry(&self, of: &Digest) -> io::Result<pb::PastEntry> {
-        let entry = self.ask(&self.dir, file_of(of), Ask::Entry(true))?.entry.unwrap_or_default();
+        let entry = self.any_entry(of)?;
         if entry.is_readable { Ok(entry) } else { Err(unreadable()) }
     }
 
@@ -183,18 +192,23 @@ impl Past {
         self.ask(to, file_of(from), Ask::Quota(true)).map(drop)
     }
 
-    /// Gives a file of the right size the data of one of the past. `is_empty`: it has only holes. `advance` hears how
-    /// many further bytes are done.
-    pub fn copy(&self, from: &Digest, to: &File, is_empty: bool, advance: &dyn Fn(u64)) -> io::Result<()> {
+    /// Gives a file the data of one of the past. `version` is the data version that the file has, and follows each
+    /// change. None: the file is new, and has the right size. `advance` hears how many further bytes are done.
+    ///
+    /// # Errors
+    /// Also `Changed`: the file has another version.
+    pub fn copy(&self, from: &Digest, to: &File, version: &mut Option<u64>, advance: &dyn Fn(u64)) -> io::Result<()> {
         let mut offset = 0;
-        while offset < from.size {
-            let ask = Ask::Copy(pb::PastCopy { from: offset, is_empty });
-            let step = self.ask(to, file_of(from), ask)?.step.unwrap_or_default();
-            let next = step.next.unwrap_or(from.size);
-            advance(next - offset);
+        loop {
+            let step = match self.ask(to, file_of(from), Ask::Copy(pb::PastCopy { from: offset, version: *version })) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return Err(io::Error::other(Changed)),
+                reply => reply?.step.unwrap_or_default(),
+            };
+            *version = step.version;
+            advance(step.next.unwrap_or(from.size) - offset);
+            let Some(next) = step.next else { return Ok(()) };
             offset = next;
         }
-        Ok(())
     }
 
     /// Whether a file of the present has the bytes of one of the past. `only_version`: as in `PastCompare`.

@@ -4,15 +4,16 @@
 
 use super::attributes::{Attributes, User, mtime_of};
 use super::past::{Past, unreadable};
-use super::tree::{Tree, in_parallel};
+use super::tree::{Pinned, Tree, in_parallel};
 use crate::diff::names::Names;
 use crate::diff::pairs::{Pair, Pairs, Side};
 use crate::diff::{differences, share_content};
 use crate::progress::Progress;
-use holdfast_proto::pb::{Digest, FileKind};
+use holdfast_fuse::control;
+use holdfast_proto::pb::{self, Digest, FileKind};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::fs::{self, Metadata};
+use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
@@ -113,7 +114,10 @@ fn are_the_same_single_file(past: &Digest, live: &Digest) -> bool {
 }
 
 /// The fields that a digest of the top needs.
-fn digest_of(about: &Metadata) -> Digest {
+fn digest_of(top: &Pinned) -> io::Result<Digest> {
+    let about = &top.metadata()?;
+    // A file that the user may not read does not get its past either.
+    let info = about.is_file().then(|| control::call(&top.read().ok()?, pb::InfoRequest {}).ok()).flatten();
     let kind = match about.mode() & libc::S_IFMT {
         libc::S_IFDIR => FileKind::Directory,
         libc::S_IFLNK => FileKind::Symlink,
@@ -124,14 +128,15 @@ fn digest_of(about: &Metadata) -> Digest {
         _ => FileKind::Regular,
     };
     let mtime = Some(mtime_of(about));
-    Digest {
+    Ok(Digest {
+        data_version: info.and_then(|info| info.layout).map_or(0, |layout| layout.data_version),
         kind: kind.into(),
         ino: about.ino(),
         nlink: about.nlink() as u32,
         size: about.len(),
         mtime,
         ..Default::default()
-    }
+    })
 }
 
 pub struct Planner<'a> {
@@ -170,6 +175,7 @@ impl Planner<'_> {
                 }
             }
         }
+        spare_new_links(&mut plan.items);
         group_links(&mut plan.items);
         if !self.past.is_snapshot {
             let older = self.past.existed(&foreign_inodes(&plan.items))?;
@@ -192,7 +198,7 @@ impl Planner<'_> {
     fn scan(&self) -> io::Result<Plan> {
         let live = match self.tree.pin(Path::new("")) {
             Err(error) if error.kind() == ErrorKind::NotFound => None,
-            pinned => Some(digest_of(&pinned?.metadata()?)),
+            pinned => Some(digest_of(&pinned?)?),
         };
         let top = Item::new(PathBuf::new(), self.past.opened.top.clone(), live, Action::Adjust);
         let mut plan = Plan { items: Vec::new(), failures: Failures::new() };
@@ -278,6 +284,26 @@ impl Planner<'_> {
                 .past
                 .has_same_bytes(past, &file?, is_own && past.mtime != live.mtime)
                 .map_err(|error| if error.kind() == ErrorKind::PermissionDenied { unreadable() } else { error }),
+        }
+    }
+}
+
+/// A file that has got further names outside of the tree is replaced. Those names keep the present data: they may be a
+/// copy by `cp -al`, or lie where others can read.
+fn spare_new_links(items: &mut [Item]) {
+    let count_in_tree = |side: fn(&Item) -> &Option<Digest>| {
+        let mut counts: HashMap<u64, u32> = HashMap::new();
+        items.iter().flat_map(side).for_each(|name| *counts.entry(name.ino).or_default() += 1);
+        counts
+    };
+    let then = count_in_tree(|item| &item.past);
+    let now = count_in_tree(|item| &item.live);
+    for item in items.iter_mut().filter(|item| item.action == Action::Rewrite) {
+        let outside = |name: &Option<Digest>, in_tree: &HashMap<u64, u32>| {
+            name.as_ref().map(|name| name.nlink.saturating_sub(in_tree[&name.ino]))
+        };
+        if outside(&item.live, &now) > outside(&item.past, &then) {
+            item.action = Action::Write;
         }
     }
 }

@@ -48,10 +48,6 @@ pub struct Renamer<'a> {
     count: usize,
 }
 
-fn rename(from_dir: &File, from: &OsStr, to_dir: &File, to: &OsStr) -> io::Result<()> {
-    Ok(renameat2(from_dir, from, to_dir, to, RenameFlags::RENAME_NOREPLACE)?)
-}
-
 /// None: the name is free.
 fn occupant(dir: &File, name: &OsStr) -> io::Result<Option<Pinned>> {
     match Pinned::of(dir, name) {
@@ -97,6 +93,11 @@ impl<'a> Renamer<'a> {
         self.count > 0
     }
 
+    fn rename(&self, from_dir: &File, from: &OsStr, to_dir: &File, to: &OsStr) -> io::Result<()> {
+        let rename = || Ok(renameat2(from_dir, from, to_dir, to, RenameFlags::RENAME_NOREPLACE)?);
+        self.job.present.change(&[&Pinned::of(from_dir, from)?], rename)
+    }
+
     fn bring_back(&mut self, item: &Item) -> io::Result<()> {
         let Some(ino) = past_ino(item).filter(|ino| self.spare.get(ino).is_some_and(|links| !links.is_empty())) else {
             return Ok(());
@@ -111,7 +112,7 @@ impl<'a> Renamer<'a> {
         let aside = other.map(|other| self.put_aside(&dir, &link, &other)).transpose()?;
         let moved = self.move_to(ino, &dir, &link);
         if let (Err(_), Some((other, aside))) = (&moved, aside) {
-            rename(&dir, &aside.name, &dir, &link.name)?;
+            self.rename(&dir, &aside.name, &dir, &link.name)?;
             self.note_rename(other, &aside, link);
             self.count -= 1;
         }
@@ -123,7 +124,7 @@ impl<'a> Renamer<'a> {
         let path = self.path_of(&from).ok_or_else(replaced)?;
         let (from_dir, from_name) = self.job.tree.place(&path)?;
         Pinned::of(&from_dir, from_name)?.expect(ino)?;
-        rename(&from_dir, from_name, dir, &link.name)?;
+        self.rename(&from_dir, from_name, dir, &link.name)?;
         self.note_rename(ino, &from, link.clone());
         self.count += 1;
         self.job.progress.advance(1);
@@ -142,7 +143,7 @@ impl<'a> Renamer<'a> {
         self.job.check_may_discard(inode)?;
         let ino = inode.metadata()?.ino();
         let aside = Link { dir: link.dir, name: aside_name(&link.name, ino) };
-        rename(dir, &link.name, dir, &aside.name)?;
+        self.rename(dir, &link.name, dir, &aside.name)?;
         self.note_rename(ino, link, aside.clone());
         self.count += 1;
         Ok((ino, aside))

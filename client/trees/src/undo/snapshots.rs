@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 pub struct NewerSnapshots {
     /// The second of the state.
@@ -22,9 +22,9 @@ impl NewerSnapshots {
         NewerSnapshots { since, known: Mutex::default() }
     }
 
-    /// Whether a directory is such a snapshot, or has one below it that the user can reach.
-    pub fn are_in(&self, dir: &Path) -> bool {
-        self.search(dir).unwrap_or(false)
+    /// Whether a directory is such a snapshot, has one below it, or cannot be searched.
+    pub fn may_be_in(&self, dir: &Path) -> bool {
+        self.search(dir).unwrap_or_else(|error| error.kind() != io::ErrorKind::NotFound)
     }
 
     fn search(&self, path: &Path) -> io::Result<bool> {
@@ -37,11 +37,13 @@ impl NewerSnapshots {
         if let Some(known) = known {
             return Ok(known);
         }
-        let listed = fs::read_dir(path)?.flatten().filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-        let hidden =
-            Some(path.join(DIRECTORY)).filter(|hidden| fs::symlink_metadata(hidden).is_ok_and(|it| it.is_dir()));
-        let subdirs: Vec<PathBuf> = listed.map(|entry| entry.path()).chain(hidden).collect();
-        let has_one = subdirs.iter().any(|subdir| self.are_in(subdir));
+        let mut subdirs = vec![path.join(DIRECTORY)];
+        subdirs.retain(|hidden| fs::symlink_metadata(hidden).is_ok_and(|hidden| hidden.is_dir()));
+        for entry in fs::read_dir(path)? {
+            let entry = entry?;
+            subdirs.extend(entry.file_type()?.is_dir().then(|| entry.path()));
+        }
+        let has_one = subdirs.iter().any(|subdir| self.may_be_in(subdir));
         self.known.lock().insert(info.ino, has_one);
         Ok(has_one)
     }

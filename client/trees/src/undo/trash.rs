@@ -9,6 +9,7 @@ use super::renames::aside_name;
 use super::tree::path_of;
 use crate::untrash::batches::{search, take_back};
 use bytes::Bytes;
+use holdfast_fuse::control;
 use holdfast_proto::pb::{self, Digest, FileKind, Removal};
 use std::collections::{HashMap, HashSet};
 use std::ffi::OsStr;
@@ -39,6 +40,10 @@ pub fn bring_back(job: Job<'_>, items: &[Item]) -> io::Result<HashSet<u64>> {
     let files: Vec<&Digest> = files.map(|removal| missing[&removal.ino][0]).collect();
     let unchanged = job.past.unchanged(&files)?;
     removals.retain(|removal| removal.kind() != FileKind::Regular || unchanged.contains(&removal.ino));
+    // The record of a file that had other names may have an earlier version.
+    for removal in removals.iter().filter(|removal| removal.id == removal.ino) {
+        job.present.note_version(removal.ino, Some(removal.data_version));
+    }
     let entries = choose(&removals, &missing, items);
     let mut returned = HashSet::new();
     let mut occupied = Vec::new();
@@ -50,6 +55,18 @@ pub fn bring_back(job: Job<'_>, items: &[Item]) -> io::Result<HashSet<u64>> {
     take_back(&dir, &occupied, &mut |entry, outcome| returned.extend(outcome.ok().map(|()| entry.ino)))?;
     job.progress.advance(returned.len() as u64);
     Ok(returned)
+}
+
+/// Takes back one file that this user has removed from a directory.
+pub(super) fn take_back_file(dir: &File, name: &OsStr, ino: u64) -> io::Result<()> {
+    let dir = File::open(path_of(dir))?;
+    let parent = control::call(&dir, pb::InfoRequest {})?.ino;
+    let key = Some(pb::RemovalKey { dir: parent, id: ino });
+    let new_name = Bytes::copy_from_slice(name.as_bytes());
+    let mut outcome = Ok(());
+    let entry = pb::Returning { key, ino, new_parent: parent, new_name, restores_mtime: false };
+    take_back(&dir, &[entry], &mut |_, of_entry| outcome = of_entry)?;
+    outcome
 }
 
 /// By inode: the names of the past whose inode is not in the tree.

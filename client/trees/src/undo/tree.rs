@@ -5,6 +5,7 @@ use crate::diff::names::open_in;
 use nix::fcntl::OFlag;
 use rustix::fs::{AtFlags, StatxFlags, statx};
 use std::ffi::{OsStr, OsString};
+use std::fmt;
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
@@ -98,6 +99,18 @@ impl Pinned {
 pub fn path_of(file: &File) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
+
+/// The error for a file that another program has changed during the run.
+#[derive(Debug)]
+pub struct Changed;
+
+impl fmt::Display for Changed {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("it has changed while undo was running, and stays as it is")
+    }
+}
+
+impl std::error::Error for Changed {}
 
 pub fn replaced() -> io::Error {
     io::Error::other("another program has replaced it or its directory meanwhile")

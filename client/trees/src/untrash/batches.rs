@@ -1,6 +1,7 @@
 //! Asks the mount for the records of removals, and has it take them back, hundreds in each log entry.
 
-use super::plan::{Found, Plan, Step};
+use super::found::{Found, time_of};
+use super::plan::{Plan, Step};
 use super::tally::Tally;
 use crate::files::patiently;
 use bytes::Bytes;
@@ -17,13 +18,14 @@ use std::sync::Arc;
 const ENTRY_BYTES: usize = 56;
 const OPERATION_BYTES: usize = 128;
 
-/// The caller's removals below a directory. With a name: those of that name in the directory, and below the last one.
+/// The caller's removals below a directory. With a name: those of that name in the directory, and below them.
 pub fn search(dir: &Arc<File>, name: &[u8]) -> io::Result<Found> {
     let request = pb::TrashWalkRequest { name: Bytes::copy_from_slice(name) };
     let mut walk = patiently(|| control::Walk::begin(dir.clone(), request.clone()))?;
     let mut found = Found::default();
     while let Some(record) = walk.next_record()? {
         found.skipped.extend(record.skipped.map(|skipped| *skipped));
+        found.withheld = found.withheld.max(record.withheld.map(|time| time_of(Some(time))));
         let Some(removal) = record.removal else { continue };
         found.dir_paths.extend(record.dir_path.map(|path| (removal.dir, OsStr::from_bytes(&path).into())));
         found.removals.push(*removal);

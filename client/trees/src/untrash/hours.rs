@@ -26,13 +26,6 @@ pub struct Removed {
     pub length: Length,
 }
 
-impl Removed {
-    /// When it was removed: seconds and nanoseconds.
-    pub fn time(&self) -> (i64, i64) {
-        fs::symlink_metadata(&self.place).map(|about| (about.ctime(), about.ctime_nsec())).unwrap_or_default()
-    }
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     File,
@@ -112,20 +105,18 @@ fn complete_names(removed: &mut Vec<Removed>) {
     removed.extend(notes.into_values().flatten());
 }
 
-/// What was removed last of this name, and the number of its hour.
-pub fn find(hours: &[PathBuf], parent: u64, name: &OsStr) -> Result<Option<(usize, Removed)>, ClientError> {
+/// All that was removed under this name, each with the number of its hour.
+pub fn find(hours: &[PathBuf], parent: u64, name: &OsStr) -> Result<Vec<(usize, Removed)>, ClientError> {
+    let has_name = |removed: &Removed| match removed.length {
+        Length::MayBeCut => name.as_bytes().starts_with(removed.name.as_bytes()),
+        _ => removed.name == name,
+    };
+    let mut found = Vec::new();
     for (number, hour) in hours.iter().enumerate() {
-        let mut found = read(hour).map_err(|error| failed(hour, &error))?.remove(&parent).unwrap_or_default();
-        found.retain(|removed| match removed.length {
-            Length::MayBeCut => name.as_bytes().starts_with(removed.name.as_bytes()),
-            _ => removed.name == name,
-        });
-        // A file that was replaced often is there often.
-        if let Some(newest) = found.into_iter().max_by_key(Removed::time) {
-            return Ok(Some((number, newest)));
-        }
+        let of_parent = read(hour).map_err(|error| failed(hour, &error))?.remove(&parent).unwrap_or_default();
+        found.extend(of_parent.into_iter().filter(has_name).map(|removed| (number, removed)));
     }
-    Ok(None)
+    Ok(found)
 }
 
 /// The entries of all files in the trash, by inode: the inode of the hour, and the name there.

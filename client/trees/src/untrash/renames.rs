@@ -3,10 +3,11 @@
 //! directory (rules/src/apply/tree/trash.rs), so a tree grows again from its top.
 
 use super::batches::Target;
+use super::found::Found;
 use super::hours::{self, Kind, Length, Removed};
-use super::plan::{Found, Plan, Step};
+use super::plan::{Plan, Step};
 use super::tally::Tally;
-use crate::files::failed;
+use crate::files::{failed, open_dir};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_fuse::control;
@@ -17,7 +18,7 @@ use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
@@ -34,7 +35,7 @@ pub struct Renames {
 /// Opens a directory by its path and its inode number. Its owner may have put a link there, to have root move his
 /// files into the directories of others.
 fn open(dir: &Path, ino: u64) -> io::Result<File> {
-    let opened = File::options().read(true).custom_flags(libc::O_DIRECTORY).open(dir)?;
+    let opened = open_dir(dir)?;
     if opened.metadata()?.ino() == ino {
         Ok(opened)
     } else {
@@ -49,7 +50,7 @@ fn describe(removed: &Removed, dir: u64, hour: usize) -> pb::Removal {
     let born = about.as_ref().filter(|_| !is_link).and_then(|it| it.created().ok()?.duration_since(UNIX_EPOCH).ok());
     pb::Removal {
         dir,
-        id: if is_link { 0 } else { removed.ino },
+        id: if is_link { about.as_ref().map_or(0, MetadataExt::ino) } else { removed.ino },
         ino: removed.ino,
         name: Bytes::copy_from_slice(removed.name.as_bytes()),
         kind: if removed.kind == Kind::Dir { FileKind::Directory } else { FileKind::Regular }.into(),
@@ -70,7 +71,9 @@ impl Renames {
         if name.is_empty() {
             found.dir_paths.insert(about.ino(), PathBuf::new());
             renames.collect(0, about.ino(), &mut found)?;
-        } else if let Some((hour, top)) = hours::find(&renames.hours, about.ino(), OsStr::from_bytes(name))? {
+            return Ok((renames, found));
+        }
+        for (hour, top) in hours::find(&renames.hours, about.ino(), OsStr::from_bytes(name))? {
             let below = (top.kind == Kind::Dir).then_some(top.ino);
             found.removals.push(describe(&top, about.ino(), hour));
             renames.removed.push(top);
@@ -160,6 +163,7 @@ impl Renames {
 mod tests {
     use super::*;
     use crate::progress::Unwatched;
+    use crate::untrash::candidates::inside;
 
     #[test]
     fn nothing_follows_a_link_that_takes_the_place_of_its_directory() {
@@ -172,7 +176,8 @@ mod tests {
         let mut renames = Renames { hours: vec![hour], ..Renames::default() };
         let mut found = Found { dir_paths: [(top_ino, PathBuf::new())].into(), ..Found::default() };
         renames.collect(0, top_ino, &mut found).expect("reads");
-        let mut first = found.plan_present(top_ino, Some(0));
+        let number = inside::candidates(&found, top_ino, Some(0))[0].number;
+        let mut first = inside::plan(&found, top_ino, number, Some(0));
         let second = Plan { steps: first.steps.split_off(1), ..Plan::default() };
         let target = Target { dir: &File::open(&top).expect("opens"), top: None, ino: top_ino };
         let mut tally = Tally::new(false, &Unwatched);

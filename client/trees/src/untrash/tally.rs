@@ -1,6 +1,7 @@
 //! What has become of the steps of one run.
 
-use super::plan::{Step, is_by_command, is_dir, is_link};
+use super::found::{is_by_command, is_dir, is_link};
+use super::plan::Step;
 use crate::progress::Progress;
 use holdfast_proto::pb::Removal;
 use std::collections::HashSet;
@@ -15,7 +16,7 @@ pub struct Tally<'a> {
     pub taken_count: u64,
     /// Each path below the top that is not as it was, with the reason.
     pub missing: Vec<(PathBuf, String)>,
-    /// The user has chosen the time, so a name that is in use is expected.
+    /// The user has chosen the time, so a newer file of the same name is expected.
     accepts_taken: bool,
     /// Directories that have not come back.
     lost_dirs: HashSet<u64>,
@@ -37,7 +38,7 @@ impl<'a> Tally<'a> {
         let may_be_saved = !is_dir(removal) && !is_by_command(removal) && !step.path.as_os_str().is_empty();
         let why = match error.raw_os_error().unwrap_or_default() {
             _ if self.lost_dirs.contains(&removal.dir) => return,
-            libc::EEXIST if self.accepts_taken || may_be_saved => return self.taken_count += 1,
+            libc::EEXIST if (self.accepts_taken && !is_dir(removal)) || may_be_saved => return self.taken_count += 1,
             libc::EEXIST => TAKEN.to_owned(),
             libc::ENOENT if is_link(removal) => "it was a hard link of a file that is gone for good".to_owned(),
             libc::EPERM if is_link(removal) => {

@@ -55,6 +55,7 @@ impl<M: MetaApi> Vfs<M> {
                 ino_out: target.ino.get(),
                 offset_out: to.offset + done,
                 len: len - done,
+                expected_version: None,
             };
             match self.change_range(cx, &caller, target.ino, op, len - done).await {
                 Ok(0) => break,

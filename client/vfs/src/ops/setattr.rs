@@ -79,7 +79,18 @@ impl SetattrRequest {
     fn into_op(self, ino: Ino) -> pb::SetattrOp {
         let SetattrRequest { mode, uid, gid, size, atime, mtime, by_handle, lacks_fsetid: _ } = self;
         let mode = mode.map(|mode| mode & 0o7777);
-        pb::SetattrOp { ino: ino.get(), mode, uid, gid, size, atime, mtime, by_handle, kill_priv: false }
+        pb::SetattrOp {
+            ino: ino.get(),
+            mode,
+            uid,
+            gid,
+            size,
+            atime,
+            mtime,
+            by_handle,
+            kill_priv: false,
+            expected_version: None,
+        }
     }
 }
 

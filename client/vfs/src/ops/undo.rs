@@ -94,9 +94,6 @@ impl<M: MetaApi> Vfs<M> {
             }),
             false => Source::Backups { at: open.at, accepts_earlier: open.accepts_earlier },
         };
-        // The command compares committed data, and a backup can keep only that. A file that cannot be saved stays
-        // unsaved, and its writer gets the error.
-        let _ = self.data.flush_scope(Scope::All).await;
         // The walk of a stopped command keeps its moment in use.
         let opened = self.moments.open(fh, caller.uid, present, source).await;
         let moment = match opened.inspect_err(|_| self.tree_walks.end_idle())? {
@@ -104,6 +101,11 @@ impl<M: MetaApi> Vfs<M> {
             Err(Refusal::TooEarly(_)) if open.accepts_earlier => return Err(FsErrno::NoEnt.into()),
             Err(Refusal::TooEarly(why) | Refusal::Other(why)) => return refused(&why),
         };
+        if !open.accepts_earlier {
+            // `undo` compares committed data, and a backup can keep only that. A file that cannot be saved stays
+            // unsaved, and its writer gets the error.
+            let _ = self.data.flush_scope(Scope::All).await;
+        }
         let (top, changed) = moment.find(self.root(), &dir, &open.path).await?;
         Ok(pb::PastOpened {
             refusal: String::new(),

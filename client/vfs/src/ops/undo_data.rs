@@ -1,19 +1,23 @@
 //! Compares a file that `holdfast undo` has open with one of the past, and gives it the past's data.
 //!
 //! Invariant: only data that the volume no longer has is stored again. Ranges with the same slices are not even read.
+//!
+//! A file that other programs may use is changed only by operations that name the data version which they expect. So
+//! the cluster refuses them after any other change. Data that others have not saved yet is committed later, and wins.
 
-use super::fallocate::PUNCH_HOLE;
 use crate::moments::{Moment, Unshared, WINDOW_BYTES, unshared};
 use crate::permissions::R_OK;
-use crate::{Caller, Fh, RequestContext, Transfer, Vfs, WriteMode};
+use crate::{Caller, Fh, FileHandle, RequestContext, Transfer, Vfs, WriteMode, attr_of};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use holdfast_common::error::ClientError;
+use holdfast_data::loose_pieces::holes;
 use holdfast_data::{OpenFile, Scope, Seek};
 use holdfast_meta::{MetaApi, own_creds};
-use holdfast_proto::FsErrno;
-use holdfast_proto::limits::CHUNK_BYTES;
+use holdfast_proto::features::Feature;
+use holdfast_proto::limits::{CHUNK_BYTES, COMMIT_SLICES_MAX};
 use holdfast_proto::pb::{self, FileKind};
+use holdfast_proto::{FsErrno, Op};
 use std::ops::Range;
 
 /// As the largest write of a kernel.
@@ -24,6 +28,28 @@ const COMPARED_BYTES: u64 = 4 << 20;
 const SURVEYED_BYTES: u64 = 16 * CHUNK_BYTES as u64;
 /// A compaction gives equal bytes other slices. So the bytes are compared, and written in parts of this size.
 const PART_BYTES: usize = 64 << 10;
+
+/// The open file that gets the data of the past.
+struct Target<'a> {
+    caller: Caller,
+    fh: Fh,
+    handle: &'a FileHandle,
+    /// The data version that the next change expects. None: the file is new, so no other program uses it.
+    version: Option<u64>,
+}
+
+impl Target<'_> {
+    fn changed_to(&mut self, attr: &pb::Attr) {
+        self.version = self.version.and(Some(attr.data_version));
+    }
+}
+
+/// What a file gets in one range.
+enum Content {
+    Hole(Range<u64>),
+    /// With their offset.
+    Bytes(u64, Bytes),
+}
 
 /// The ranges of one request.
 #[derive(Default)]
@@ -49,7 +75,7 @@ impl Window {
 }
 
 fn step_to(end: u64, past: &pb::Attr) -> pb::PastStep {
-    pb::PastStep { next: Some(end).filter(|next| *next < past.size), differs: false }
+    pb::PastStep { next: Some(end).filter(|next| *next < past.size), ..Default::default() }
 }
 
 /// The runs of parts in which two buffers of one length differ.
@@ -97,12 +123,15 @@ impl<M: MetaApi> Vfs<M> {
         let end = to.min(then.end).min(now.end);
         if end <= start {
             // Another program has cut the file.
-            return Err(FsErrno::Inval.into());
+            return Err(FsErrno::Again.into());
         }
         Ok(Window { unshared: unshared(&then.slices, &now.slices, &(start..end)), end })
     }
 
     /// Makes the next window of an open file as it was.
+    ///
+    /// # Errors
+    /// EAGAIN: another program has changed the file.
     pub(super) async fn copy_past(
         &self,
         moment: &Moment<M>,
@@ -113,33 +142,83 @@ impl<M: MetaApi> Vfs<M> {
     ) -> Result<pb::PastStep, ClientError> {
         let past = moment.readable(file).await?;
         let handle = self.known_file(fh).await?;
-        // The kernel would not hear of a new size.
-        if past.kind() != FileKind::Regular || handle.file.size() != past.size {
+        if past.kind() != FileKind::Regular || (ask.version.is_none() && handle.file.size() != past.size) {
             return Err(FsErrno::Inval.into());
         }
         if !handle.writable {
             return Err(FsErrno::BadF.into());
         }
-        let live = (!ask.is_empty).then_some(&*handle.file);
-        if live.is_some() && ask.from == 0 {
-            self.data.flush_scope(Scope::File(handle.ino)).await?;
-        }
-        let mut window = self.next_window(moment, &past, live, ask.from).await?;
-        let Some(span) = window.span() else { return Ok(step_to(window.end, &past)) };
-        let end = match self.share(moment, caller, &past, fh, span).await {
-            Ok(Some(end)) => Ok(end),
-            Ok(None) => {
-                window.cut(WINDOW_BYTES);
-                self.rewrite(moment, caller, &past, fh, &window).await.map(|()| window.end)
-            }
-            Err(error) => Err(error),
-        };
-        if live.is_some() {
+        let mut target = Target { caller, fh, handle: &handle, version: ask.version };
+        let end = self.copy_window(moment, &past, &mut target, ask.from).await;
+        if target.version != ask.version {
             // The kernel has seen none of these changes.
             self.pages.kernel_has_missed(handle.ino, true);
             self.pages.refresh(handle.ino).await;
         }
-        Ok(step_to(end?, &past))
+        Ok(pb::PastStep { version: target.version, ..step_to(end?, &past) })
+    }
+
+    /// Returns where the next window begins.
+    async fn copy_window(
+        &self,
+        moment: &Moment<M>,
+        past: &pb::Attr,
+        target: &mut Target<'_>,
+        from: u64,
+    ) -> Result<u64, ClientError> {
+        let live = target.version.map(|_| &*target.handle.file);
+        if live.is_some() {
+            self.resize(target, past.size).await?;
+        }
+        let mut window = self.next_window(moment, past, live, from).await?;
+        let Some(span) = window.span() else { return Ok(window.end) };
+        if let Some(end) = self.share(moment, past, target, span).await? {
+            return Ok(end);
+        }
+        window.cut(WINDOW_BYTES);
+        let _room = moment.reserve(window.span().map_or(0, |span| span.end - span.start)).await?;
+        let read = |part| self.content_of(moment, past, &target.handle.file, part);
+        let contents = try_join_all(window.unshared.into_iter().map(read)).await?.into_iter().flatten().collect();
+        self.put(target, contents).await?;
+        Ok(window.end)
+    }
+
+    /// Also checks that no other program has written, because a window without differences has no other operation.
+    async fn resize(&self, target: &mut Target<'_>, size: u64) -> Result<(), ClientError> {
+        let ino = target.handle.ino;
+        let live = self.attributes.attr_after_change(&target.caller, ino).await?;
+        if Some(live.data_version) != target.version || self.data.dirty_size(ino).is_some() {
+            return Err(FsErrno::Again.into());
+        }
+        if live.size == size {
+            return Ok(());
+        }
+        let expected_version = self.expected_version(target);
+        let op =
+            pb::SetattrOp { ino: ino.get(), size: Some(size), by_handle: true, expected_version, ..Default::default() };
+        self.change_target(target, op).await
+    }
+
+    /// Below that feature level, only the check before the operation remains.
+    fn expected_version(&self, target: &Target<'_>) -> Option<u64> {
+        target.version.filter(|_| Feature::ExpectedVersions.is_at(self.meta.level()))
+    }
+
+    async fn change_target<O: Op<Reply = pb::EntryReply>>(
+        &self,
+        target: &mut Target<'_>,
+        op: O,
+    ) -> Result<(), ClientError> {
+        let caller = &target.caller;
+        let reply =
+            match self.fence.change_file(RequestContext::NONE, caller, &caller.creds(), target.handle.ino, op).await {
+                Err(ClientError::Refused(FsErrno::Stale)) => return Err(FsErrno::Again.into()),
+                answer => answer?.reply,
+            };
+        let mut attr = attr_of(reply)?;
+        target.changed_to(&attr);
+        self.attributes.changed_here(&mut attr);
+        Ok(())
     }
 
     /// Lets a file show the slices of a range, if the present still has them in the past's inode. Returns how far it
@@ -147,67 +226,102 @@ impl<M: MetaApi> Vfs<M> {
     async fn share(
         &self,
         moment: &Moment<M>,
-        caller: Caller,
         past: &pb::Attr,
-        fh: Fh,
+        target: &mut Target<'_>,
         range: Range<u64>,
     ) -> Result<Option<u64>, ClientError> {
-        let target = self.known_file(fh).await?;
-        if past.ino == target.ino.get() || !moment.is_still_there(past).await? {
+        let ino = target.handle.ino;
+        if past.ino == ino.get() || !moment.is_still_there(past).await? {
             return Ok(None);
         }
-        self.data.flush_scope(Scope::File(target.ino)).await?;
-        let len = range.end - range.start;
+        self.data.flush_scope(Scope::File(ino)).await?;
         let op = pb::CopyFileRangeOp {
             ino_in: past.ino,
             offset_in: range.start,
-            ino_out: target.ino.get(),
+            ino_out: ino.get(),
             offset_out: range.start,
-            len,
+            len: range.end - range.start,
+            expected_version: self.expected_version(target),
         };
-        let done = match self.change_range(RequestContext::NONE, &caller, target.ino, op, len).await {
-            Ok(0) | Err(ClientError::Refused(FsErrno::Stale | FsErrno::Access)) => return Ok(None),
-            done => done?,
-        };
-        self.data.changed_by_request(target.ino, 0..0);
+        let caller = &target.caller;
+        let (mut attr, done) =
+            match self.fence.change_file(RequestContext::NONE, caller, &caller.creds(), ino, op).await {
+                // If the target has changed, the commit of its data is refused too.
+                Err(ClientError::Refused(FsErrno::Stale | FsErrno::Access)) => return Ok(None),
+                answer => answer.map(|answer| (answer.reply.attr.unwrap_or_default(), answer.reply.done))?,
+            };
+        if done == 0 {
+            return Ok(None);
+        }
+        target.changed_to(&attr);
+        self.attributes.changed_here(&mut attr);
         if !moment.is_still_there(past).await? {
             // The source has changed just now, so the copy may have newer bytes. The next request reads the past.
-            self.fallocate(RequestContext::NONE, caller, fh, range.start, done, PUNCH_HOLE).await?;
+            self.commit(target, holes(range.start..range.start + done)).await?;
             return Ok(Some(range.start));
         }
         Ok(Some(range.start + done))
     }
 
-    /// Reads a window of the past, and writes the parts of it that differ.
-    async fn rewrite(
+    /// Reads a range of the past, and returns the parts of it that differ.
+    async fn content_of(
         &self,
         moment: &Moment<M>,
-        caller: Caller,
         past: &pb::Attr,
-        fh: Fh,
-        window: &Window,
-    ) -> Result<(), ClientError> {
-        let handle = self.known_file(fh).await?;
-        let _room = moment.reserve(window.span().map_or(0, |span| span.end - span.start)).await?;
-        let read = |part: Unshared| async move {
-            if part.past_has_data { moment.read(past, part.range).await.map(Some) } else { Ok(None) }
-        };
-        let contents = try_join_all(window.unshared.clone().into_iter().map(read)).await?;
-        for (part, then) in window.unshared.iter().zip(contents) {
-            let Range { start, end } = part.range;
-            let Some(then) = then else {
-                self.fallocate(RequestContext::NONE, caller, fh, start, end - start, PUNCH_HOLE).await?;
-                continue;
+        live: &OpenFile,
+        part: Unshared,
+    ) -> Result<Vec<Content>, ClientError> {
+        if !part.past_has_data {
+            return Ok(vec![Content::Hole(part.range)]);
+        }
+        let start = part.range.start;
+        let then = moment.read(past, part.range).await?;
+        let mut now = Vec::new();
+        if part.present_has_data {
+            // Data that cannot be read is overwritten, which is how undo repairs a damaged file.
+            now = self.data.read(live, start, then.len() as u32).await.unwrap_or_default().concat();
+        }
+        let content = |run: Range<usize>| Content::Bytes(start + run.start as u64, then.slice(run));
+        Ok(differing(&then, &now).into_iter().map(content).collect())
+    }
+
+    /// A new file is written as by any program, so its uploads overlap with the next request.
+    async fn put(&self, target: &mut Target<'_>, contents: Vec<Content>) -> Result<(), ClientError> {
+        let mut pieces = Vec::new();
+        let mut parts = Vec::new();
+        for content in contents {
+            match content {
+                Content::Hole(range) => pieces.extend(holes(range)),
+                Content::Bytes(offset, bytes) if target.version.is_some() => parts.push((offset, bytes)),
+                Content::Bytes(offset, bytes) => {
+                    let transfer = Transfer { thread: target.caller.pid, ..Transfer::at(target.fh, offset) };
+                    self.write_all(target.caller, transfer, bytes).await?;
+                }
+            }
+        }
+        if !parts.is_empty() {
+            pieces.extend(self.data.loose_pieces().store(parts).await?);
+        }
+        self.commit(target, pieces).await
+    }
+
+    async fn commit(&self, target: &mut Target<'_>, mut pieces: Vec<pb::Piece>) -> Result<(), ClientError> {
+        while !pieces.is_empty() {
+            let count = pieces.len().min(COMMIT_SLICES_MAX);
+            let op = pb::CommitWriteOp {
+                ino: target.handle.ino.get(),
+                slices: pieces[..count].to_vec(),
+                kill_priv: target.caller.uid != 0,
+                is_late: target.version.is_some(),
+                found_version: target.version.unwrap_or_default(),
+                ..Default::default()
             };
-            let mut now = Vec::new();
-            if part.present_has_data {
-                // Data that cannot be read is overwritten, which is how undo repairs a damaged file.
-                now = self.data.read(&handle.file, start, then.len() as u32).await.unwrap_or_default().concat();
+            let committed = self.change_target(target, op).await;
+            if matches!(committed, Err(ClientError::Refused(FsErrno::Again))) {
+                self.data.loose_pieces().delete(&pieces).await;
             }
-            for run in differing(&then, &now) {
-                let transfer = Transfer { thread: caller.pid, ..Transfer::at(fh, start + run.start as u64) };
-                self.write_all(caller, transfer, then.slice(run)).await?;
-            }
+            committed?;
+            pieces.drain(..count);
         }
         Ok(())
     }
@@ -242,7 +356,7 @@ impl<M: MetaApi> Vfs<M> {
         if !self.permissions.allows(&caller, &live, R_OK).await? {
             return Err(FsErrno::Access.into());
         }
-        let differs = pb::PastStep { next: None, differs: true };
+        let differs = pb::PastStep { differs: true, ..Default::default() };
         if past.kind() != FileKind::Regular || past.size != live.size || self.data.dirty_size(handle.ino).is_some() {
             return Ok(differs);
         }

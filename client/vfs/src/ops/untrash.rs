@@ -1,8 +1,8 @@
 //! `holdfast untrash`: lists what the trash has from a tree, and takes removals back in batches. The command chooses
 //! among them (rules/src/apply/ops/untrash.rs).
 //!
-//! Invariant: a caller hears only of its own removals from directories below the one that it has open. Root hears of
-//! those of all users.
+//! Invariant: a caller hears only of its own removals from directories below the one that it has open. Of those of
+//! others, it hears only the last time. Root hears of those of all users.
 
 use crate::permissions::rights::Rights;
 use crate::permissions::{R_OK, X_OK};
@@ -26,7 +26,7 @@ const PATH_BYTES_MAX: usize = 4096;
 
 impl<M: MetaApi> Vfs<M> {
     /// Begins a walk over the removals below an open directory. With a `name`, it has those of that name in the
-    /// directory, and those below the last one of them.
+    /// directory, and those below them.
     ///
     /// # Errors
     /// EBADF, EACCES, EBUSY. EOPNOTSUPP: the cluster records no removals yet. ENODATA: the volume has no trash. EPERM:
@@ -98,13 +98,11 @@ struct Search<M: MetaApi> {
 impl<M: MetaApi> Search<M> {
     async fn below_name(&mut self, dir: u64, name: Bytes) -> Result<(), ClientError> {
         let mut ask = pb::RemovalsQuery { dirs: vec![dir], name, ..Default::default() };
-        let mut last = None;
+        let mut tops = Vec::new();
         while !ask.dirs.is_empty() {
-            let removals = self.send_next(&mut ask).await?;
-            let order = |removal: &pb::Removal| (removal.time.map(|time| (time.sec, time.nsec)), removal.id);
-            last = removals.into_iter().chain(last).max_by_key(order);
+            tops.extend(self.send_next(&mut ask).await?);
         }
-        self.below(last.iter().filter(|last| last.kind() == FileKind::Directory).map(|last| last.ino).collect()).await
+        self.below(tops).await
     }
 
     async fn below_live(&mut self, top: u64) -> Result<(), ClientError> {
@@ -139,14 +137,13 @@ impl<M: MetaApi> Search<M> {
         while !ask.dirs.is_empty() || !waiting.is_empty() {
             let room = STARTS_MAX - ask.dirs.len();
             ask.dirs.extend(waiting.drain(waiting.len().saturating_sub(room)..));
-            let removals = self.send_next(&mut ask).await?;
-            waiting.extend(removals.iter().filter(|it| it.kind() == FileKind::Directory).map(|dir| dir.ino));
+            waiting.extend(self.send_next(&mut ask).await?);
         }
         Ok(())
     }
 
-    /// Sends one reply, and leaves in `ask` what follows it.
-    async fn send_next(&mut self, ask: &mut pb::RemovalsQuery) -> Result<Vec<pb::Removal>, ClientError> {
+    /// Sends one reply, and leaves in `ask` what follows it. Returns the directories among its removals.
+    async fn send_next(&mut self, ask: &mut pb::RemovalsQuery) -> Result<Vec<u64>, ClientError> {
         ask.of_all = self.of_all;
         let reply = self.vfs.meta.query(&self.caller.creds(), ask.clone()).await?.reply;
         ask.dirs.drain(..ask.dirs.len().min(reply.done as usize));
@@ -157,7 +154,10 @@ impl<M: MetaApi> Search<M> {
             let removal = Some(Box::new(removal.clone()));
             self.records.send(pb::WalkRecord { removal, dir_path, ..Default::default() }).await?;
         }
-        Ok(reply.removals)
+        if reply.withheld.is_some() {
+            self.records.send(pb::WalkRecord { withheld: reply.withheld, ..Default::default() }).await?;
+        }
+        Ok(reply.removals.iter().filter(|it| it.kind() == FileKind::Directory).map(|dir| dir.ino).collect())
     }
 
     async fn send_skipped(&self) -> Result<(), ClientError> {

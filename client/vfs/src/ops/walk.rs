@@ -143,7 +143,7 @@ pub(super) async fn list_digests<M: MetaApi, F: Future<Output = Result<bool, Cli
                 continue;
             }
         };
-        // The holder of a token gets none.
+        // Nodes of 0.9 give none to the holder of a token.
         let mut digest = pb::Digest { name: entry.name, ..entry.digest.ok_or(FsErrno::NoData)? };
         if !is_compared(meta, &digest).await? || (open_count == 1 && !is_behind(&digest.name, behind)) {
             continue;

@@ -26,21 +26,25 @@ pub(crate) struct Removers(Mutex<Lru<u32, (Instant, pb::Remover), THREADS_MAX>>)
 impl Removers {
     pub fn of(&self, thread: u32) -> pb::Remover {
         let now = Instant::now();
-        let known = self.0.lock().get(&thread).copied();
+        let known = self.0.lock().get(&thread).cloned();
         if let Some((_, remover)) = known.filter(|(since, _)| now.saturating_duration_since(*since) < KNOWN_FOR) {
             return remover;
         }
         // All callers that /proc hides count as this process.
-        let remover = identify(thread).unwrap_or_else(|| remover(std::process::id(), None));
-        self.0.lock().insert(thread, (now, remover));
+        let remover = identify(thread).unwrap_or_else(|| remover(std::process::id(), None, ""));
+        self.0.lock().insert(thread, (now, remover.clone()));
         remover
     }
 }
 
 /// A command has a `mark`, which tells it from an earlier process with its number.
-fn remover(process: u32, mark: Option<u64>) -> pb::Remover {
+fn remover(process: u32, mark: Option<u64>, program: &str) -> pb::Remover {
     let seed = mark.unwrap_or(0) << 32 | u64::from(process);
-    pb::Remover { process: XxHash64::oneshot(seed, &BOOT_ID), is_command: mark.is_some() }
+    pb::Remover {
+        process: XxHash64::oneshot(seed, &BOOT_ID),
+        is_command: mark.is_some(),
+        program: program.to_owned().into(),
+    }
 }
 
 fn identify(thread: u32) -> Option<pb::Remover> {
@@ -48,13 +52,16 @@ fn identify(thread: u32) -> Option<pb::Remover> {
     let is_one_of = |status: &Status, names: &[&str]| names.iter().any(|name| status.is_called(name));
     let status = Status::read(thread).ok().filter(|_| has_own_proc())?;
     let process = number(&status, "Tgid").filter(|process| *process != std::process::id())?;
+    // Other threads may have names of their own.
+    let main_thread = (thread != process).then(|| Status::read(process).ok()).flatten();
+    let program = main_thread.as_ref().unwrap_or(&status).field("Name").unwrap_or_default();
     if !is_one_of(&status, &COMMANDS) {
-        return Some(remover(process, None));
+        return Some(remover(process, None, program));
     }
     let parent = number(&status, "PPid")?;
     Some(match Status::read(parent).ok().filter(|parent| is_one_of(parent, &STARTERS)) {
         // The start time of another process might wait for its execve(2). That of the caller cannot.
-        Some(starter) => remover(parent, number(&starter, "PPid").map(u64::from)),
-        None => remover(process, stat_field(process, STARTTIME_FIELD)),
+        Some(starter) => remover(parent, number(&starter, "PPid").map(u64::from), program),
+        None => remover(process, stat_field(process, STARTTIME_FIELD), program),
     })
 }

@@ -6,7 +6,7 @@ use super::saved::FOLLOWER_SILENCE_S;
 use super::setup::{PastSetup, Purpose, Setup};
 use crate::error::Error;
 use futures::future::BoxFuture;
-use holdfast_backups::past::Request;
+use holdfast_backups::past::{RecentParts, Request};
 use holdfast_backups::store::{Backup, Backups};
 use holdfast_backups::time;
 use holdfast_blocks::codec::key::KeyFile;
@@ -38,6 +38,7 @@ pub(super) struct VolumeHistory {
     /// The topmost directory of its grant.
     pub root: u64,
     pub open: Opener,
+    pub recent_parts: RecentParts,
 }
 
 impl VolumeHistory {
@@ -92,7 +93,8 @@ impl VolumeHistory {
             ..live.meta.clone()
         };
         let backup_key = Request::key_of_variable();
-        let request = Request { at: Some(at), backup_key, spares_disk: true, ..Request::default() };
+        let recent_parts = Some(self.recent_parts.clone());
+        let request = Request { at: Some(at), backup_key, spares_disk: true, recent_parts, ..Request::default() };
         let cache_bytes_max = memory::fitted(CACHE_BYTES) as u64;
         Setup {
             key: live.key.clone(),

@@ -148,7 +148,13 @@ impl Layers {
             if self.past.is_none() {
                 tasks.spawn(self.limits.clone().follow(self.vfs.clone()).boxed());
                 let (setup, meta) = (setup.clone(), self.meta.clone());
-                let history = history::VolumeHistory { setup, meta, root: self.session.root, open: Layers::open_past };
+                let history = history::VolumeHistory {
+                    setup,
+                    meta,
+                    root: self.session.root,
+                    open: Layers::open_past,
+                    recent_parts: Default::default(),
+                };
                 self.vfs.set_history(Arc::new(history));
             }
             if self.past.is_none()

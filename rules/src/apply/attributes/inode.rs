@@ -7,6 +7,7 @@ use crate::store::records::Usage;
 use crate::store::{KvRead, StoreError, keys, read, txn::Txn};
 use holdfast_proto::FsErrno;
 use holdfast_proto::account::Owners;
+use holdfast_proto::features::Feature;
 use holdfast_proto::pb::FileKind;
 
 pub const S_ISUID: u32 = 0o4000;
@@ -121,4 +122,10 @@ pub fn blank(cx: &Context<'_>, ino: u64, kind: FileKind, mode: u32, owners: Owne
 pub(crate) fn without_set_id_bits(mode: u32) -> u32 {
     let mode = mode & !S_ISUID;
     if mode & S_IXGRP != 0 { mode & !S_ISGID } else { mode }
+}
+
+/// ESTALE if a client expects another data version.
+pub(crate) fn check_version(cx: &Context<'_>, inode: &Inode, expected: Option<u64>) -> Ruling<()> {
+    let differs = expected.is_some_and(|expected| expected != inode.data_version);
+    if differs && cx.supports_requested(Feature::ExpectedVersions) { Err(FsErrno::Stale.into()) } else { Ok(()) }
 }

@@ -63,7 +63,15 @@ impl World {
             17 => pb::SetXattrOp { ino: any, name: xattr, value: name, flags: 0 }.into_wire(),
             18 => pb::RemoveXattrOp { ino: any, name: xattr }.into_wire(),
             19 => pb::FallocateOp { ino, offset: number, len: 200, mode: 3 }.into_wire(),
-            20 => pb::CopyFileRangeOp { ino_in, offset_in: 0, ino_out: ino, offset_out: number, len: 200 }.into_wire(),
+            20 => pb::CopyFileRangeOp {
+                ino_in,
+                offset_in: 0,
+                ino_out: ino,
+                offset_out: number,
+                len: 200,
+                expected_version: None,
+            }
+            .into_wire(),
             21 => {
                 let account = if self.random.random() { Account::User(id) } else { Account::Group(id) };
                 let limits = (number > 80).then_some(pb::QuotaLimits { capacity_bytes: 0, inodes_max: 1 << 20 });

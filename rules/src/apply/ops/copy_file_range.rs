@@ -25,6 +25,7 @@ struct Part {
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::CopyFileRangeOp) -> Ruling<pb::RangeReply> {
     let source = inode::regular(inode::load_to_read(txn, cx, op.ino_in)?)?;
     let mut target = inode::load_file(txn, cx, op.ino_out)?;
+    inode::check_version(cx, &target, op.expected_version)?;
     let len = op.len.min(source.size.saturating_sub(op.offset_in));
     if len == 0 {
         return Ok(pb::RangeReply { attr: Some(target.to_attr()), done: 0 });

@@ -337,3 +337,26 @@ fn random_operations_do_to_slices_what_they_would_do_to_bytes() {
         assert_eq!((run.fs.deleted_slices().len(), counted_slices(&run.fs)), (written, 0), "seed {seed}");
     }
 }
+
+#[test]
+fn from_level_9_on_a_copy_and_a_truncation_keep_to_the_version_that_they_expect() {
+    for (level, outdated) in [(8, Ok(())), (9, Err(FsErrno::Stale))] {
+        let mut fs = TestFs::new();
+        fs.set_level(level);
+        let [ino_in, ino] = ["source", "target"].map(|name| fs.create(name, 0o644).expect("creates").ino);
+        fs.write(ino_in, 0, 10).expect("writes");
+        let copy = |version| pb::CopyFileRangeOp {
+            ino_in,
+            ino_out: ino,
+            len: 10,
+            expected_version: Some(version),
+            ..Default::default()
+        };
+        let cut = |version| pb::SetattrOp { ino, size: Some(5), expected_version: Some(version), ..Default::default() };
+        let first = fs.attr(ino).data_version;
+        fs.mutate(copy(first)).expect("copies");
+        assert_eq!(fs.mutate(copy(first)).map(drop), outdated);
+        assert_eq!(fs.mutate(cut(first)).map(drop), outdated);
+        fs.mutate(cut(fs.attr(ino).data_version)).expect("cuts");
+    }
+}

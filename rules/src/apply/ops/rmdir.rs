@@ -6,7 +6,7 @@ use crate::store::txn::Txn;
 use holdfast_proto::{FsErrno, pb};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::RmdirOp) -> Ruling<pb::RemovedReply> {
-    removal::remove(txn, cx, op.parent, &op.name, &[], op.remover, |victim| match victim.entries {
+    removal::remove(txn, cx, op.parent, &op.name, &[], op.remover.as_ref(), |victim| match victim.entries {
         _ if !victim.is_dir() => Err(FsErrno::NotDir),
         0 => Ok(()),
         _ => Err(FsErrno::NotEmpty),

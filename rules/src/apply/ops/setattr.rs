@@ -20,6 +20,7 @@ use holdfast_proto::{FsErrno, limits, pb};
 
 pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::SetattrOp) -> Ruling<pb::EntryReply> {
     let old = inode::load(txn, cx, op.ino)?;
+    inode::check_version(cx, &old, op.expected_version)?;
     trash::check_changes(old.ino)?;
     check_flags(&old, op)?;
     check_mode(cx, &old, op)?;
@@ -54,7 +55,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::SetattrOp) -> Rul
 }
 
 fn changes_anything(op: &pb::SetattrOp) -> bool {
-    let pb::SetattrOp { ino: _, mode, uid, gid, size, atime, mtime, by_handle: _, kill_priv } = op;
+    let pb::SetattrOp { ino: _, mode, uid, gid, size, atime, mtime, by_handle: _, kill_priv, expected_version: _ } = op;
     let sets = mode.is_some() || uid.is_some() || gid.is_some() || size.is_some() || atime.is_some() || mtime.is_some();
     sets || *kill_priv
 }

@@ -12,7 +12,7 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::UnlinkOp) -> Ruli
         let found = dir::find_inode(txn, cx, &dir::load(txn, cx, op.parent)?, &dir::name(&op.name)?)?;
         dir::check_expected(cx, op.expected, Some(&found))?;
     }
-    removal::remove(txn, cx, op.parent, &op.name, unwritten, op.remover, |victim| {
+    removal::remove(txn, cx, op.parent, &op.name, unwritten, op.remover.as_ref(), |victim| {
         if victim.is_dir() { Err(FsErrno::IsDir) } else { Ok(()) }
     })
 }

@@ -12,7 +12,8 @@ pub fn apply(txn: &mut Txn<'_>, cx: &mut Context<'_>, op: &pb::UnlinkManyOp) -> 
     }
     let mut reply = pb::UnlinkManyReply::default();
     for name in op.names.iter().take(cx.work.left().max(1)) {
-        let one = pb::UnlinkOp { parent: op.parent, name: name.clone(), remover: op.remover, ..Default::default() };
+        let one =
+            pb::UnlinkOp { parent: op.parent, name: name.clone(), remover: op.remover.clone(), ..Default::default() };
         match unlink::apply(txn, cx, &one) {
             Ok(removed) => reply.orphans.extend(removed.orphaned.then_some(removed.ino)),
             Err(Stop::Refused(_) | Stop::Failed(_)) if reply.done > 0 => break,

@@ -59,6 +59,32 @@ fn a_user_sees_and_brings_back_only_what_she_has_removed_where_she_may_write_now
 }
 
 #[test]
+fn a_user_hears_only_the_time_of_a_removal_by_another_one() {
+    let mut fs = keeper();
+    fs.create("f", 0o600).expect("creates");
+    fs.unlink("f").expect("removes");
+    let time = removals(&fs, ROOT_INO)[0].time;
+    fs.become_user(5, 5);
+    for (name, withheld) in [("", time), ("f", time), ("other", None)] {
+        let ask = pb::RemovalsQuery { dirs: vec![ROOT_INO], name: name.into(), ..Default::default() };
+        let reply = fs.ask(ask).expect("answers");
+        assert_eq!((reply.removals, reply.withheld), (vec![], withheld), "{name}");
+    }
+}
+
+#[test]
+fn the_name_of_the_program_is_bounded_and_kept_from_level_9_on() {
+    for (level, kept) in [(8, ""), (9, "a-name-that-is-")] {
+        let mut fs = keeper();
+        fs.set_level(level);
+        fs.create("f", 0o600).expect("creates");
+        let remover = Some(pb::Remover { program: "a-name-that-is-too-long".into(), ..Default::default() });
+        fs.mutate(pb::UnlinkOp { parent: ROOT_INO, name: "f".into(), remover, ..Default::default() }).expect("removes");
+        assert_eq!(removals(&fs, ROOT_INO).remove(0).remover.expect("is recorded").program, kept);
+    }
+}
+
+#[test]
 fn a_hard_link_does_not_lead_to_what_another_user_has_written_since() {
     let mut fs = keeper();
     let dir = fs.mkdir("shared", 0o777).expect("makes").ino;

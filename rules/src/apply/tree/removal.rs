@@ -15,14 +15,15 @@ use bytes::Bytes;
 use holdfast_proto::account::Owners;
 use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, FileKind};
+use holdfast_proto::removal::PROGRAM_BYTES_MAX;
 use holdfast_proto::{FsErrno, Name, TRASH_INO};
 
 /// Why an inode loses a name.
 #[derive(Clone, Copy)]
-pub(crate) enum Cause {
+pub(crate) enum Cause<'a> {
     /// `dir_mtime`: of the directory, before the removal.
     Removed {
-        remover: Option<pb::Remover>,
+        remover: Option<&'a pb::Remover>,
         dir_mtime: Stamp,
     },
     Replaced,
@@ -38,7 +39,7 @@ pub fn remove(
     parent: u64,
     bytes: &Bytes,
     unwritten: &[u64],
-    remover: Option<pb::Remover>,
+    remover: Option<&pb::Remover>,
     check: impl FnOnce(&Inode) -> Result<(), FsErrno>,
 ) -> Ruling<pb::RemovedReply> {
     let name = dir::name(bytes)?;
@@ -66,7 +67,7 @@ pub(crate) fn lose_name(
     parent: u64,
     name: &Name,
     mut victim: Inode,
-    cause: Cause,
+    cause: Cause<'_>,
 ) -> Result<bool, StoreError> {
     if trash::is_own(victim.ino) {
         // An empty hour directory. Usage does not count it, and a later removal may make it again under the same
@@ -129,7 +130,7 @@ pub(crate) fn lose_name(
 }
 
 /// The record of a removal, without its place in the trash.
-fn describe(cx: &Context<'_>, name: &Name, victim: &Inode, cause: Cause) -> pb::Removal {
+fn describe(cx: &Context<'_>, name: &Name, victim: &Inode, cause: Cause<'_>) -> pb::Removal {
     let (remover, dir_mtime) = match cause {
         Cause::Removed { remover, dir_mtime } => (remover, Some(dir_mtime.into())),
         Cause::Replaced | Cause::LeavesTrash => (None, None),
@@ -141,12 +142,18 @@ fn describe(cx: &Context<'_>, name: &Name, victim: &Inode, cause: Cause) -> pb::
         time: Some(cx.now.into()),
         born: Some(victim.btime.into()),
         uid: cx.creds.uid,
-        remover,
+        remover: remover.map(|remover| as_recorded(cx, remover)),
         was_replaced: matches!(cause, Cause::Replaced),
         dir_mtime,
         data_version: victim.data_version,
         ..Default::default()
     }
+}
+
+fn as_recorded(cx: &Context<'_>, remover: &pb::Remover) -> pb::Remover {
+    let mut recorded = remover.clone();
+    recorded.program.truncate(if cx.supports(Feature::ProgramNames) { PROGRAM_BYTES_MAX } else { 0 });
+    recorded
 }
 
 /// The part of a removal that a mount does ahead. It knows nothing of the trash's directories.

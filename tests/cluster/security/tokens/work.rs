@@ -1,6 +1,7 @@
 //! What an honest holder does with a token.
 
 use super::{BLOCK_BYTES, Issued, Scene, USER, WRITES, pattern};
+use crate::history::untrash::shell;
 use crate::security::tls::leader;
 use holdfast_meta::token::Token;
 use holdfast_proto::pb;
@@ -68,6 +69,24 @@ fn a_token_mounts_its_directory_as_its_user_and_no_secret_is_logged() {
     let metrics: String = scene.proxies.iter().map(|proxy| admin::http_get(proxy.metrics_port, "/metrics")).collect();
     assert!(metrics.contains("holdfast_proxy_bytes_total{") && metrics.contains("accepted"), "{metrics}");
     scene.admin(&["fsck", &scene.meta, "--deep"]).ok("fsck");
+}
+
+#[test]
+fn a_token_goes_back_to_a_snapshot_of_its_directory() {
+    let scene = Scene::new();
+    let mount = scene.issue("job", WRITES).mount(&[]);
+    shell(&mount.dir, "mkdir -p d/e; head -c 300k /dev/urandom | tee d/e/gone d/changed >renamed");
+    scene.admin(&["snapshot", &scene.whole.path("job").to_string_lossy()]).ok("snapshot");
+    let stored_bytes = scene.bucket_bytes();
+    let holdfast = process::bin("holdfast");
+    let script = r#"
+        rm -r d/e; : >d/changed; mv renamed d/moved; touch new
+        $HOLDFAST diff .snapshots/* . | grep new
+        $HOLDFAST undo . --at "$(ls .snapshots)" --yes
+        diff -r .snapshots/* .
+    "#;
+    shell(&mount.dir, &format!("HOLDFAST={}{script}", holdfast.display()));
+    assert!(scene.bucket_bytes() <= stored_bytes);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use holdfast_trees::files::failed;
 use holdfast_trees::undo::past::{Past, State};
 use nix::unistd::geteuid;
 use std::ffi::OsStr;
-use std::fs::{self, File};
+use std::fs::{self, File, Metadata};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -37,14 +37,16 @@ pub fn find(at: &OsStr, path: &Path) -> Result<At, ClientError> {
     }
 }
 
-fn info(path: &Path) -> Option<pb::InfoReply> {
+/// What the mount says of a directory. None: it is none, or is on no mount.
+pub fn info(path: &Path) -> Option<pb::InfoReply> {
     control::call(&File::open(path.join(".")).ok()?, pb::InfoRequest {}).ok()
 }
 
 /// Whether a snapshot in `.snapshots` comes from root, this user, or the owner of the directory that it shows. In a
-/// directory such as /tmp, anybody could have put it there.
+/// directory such as /tmp, anybody could have put it there, or a symbolic link to another place.
 pub fn is_trusted(top: &Path) -> bool {
-    let owners: Vec<_> = top.ancestors().take(3).map(|dir| Some(fs::metadata(dir).ok()?.uid())).collect();
+    let owner = |dir| Some(fs::symlink_metadata(dir).ok().filter(Metadata::is_dir)?.uid());
+    let owners: Vec<_> = top.ancestors().take(3).map(owner).collect();
     let [Some(of_top), Some(of_snapshots), Some(of_source)] = owners[..] else { return false };
     of_snapshots == 0 || [0, geteuid().as_raw(), of_source].contains(&of_top)
 }

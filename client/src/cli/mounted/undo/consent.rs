@@ -64,8 +64,11 @@ impl Proposal<'_> {
 
     /// One line with the true moment, and the number of files that come back, change and go.
     pub fn summary(&self) -> String {
-        let back_count = self.items.iter().filter(|item| item.past.is_some() && item.live.is_none()).count();
         let affected = self.affected();
+        let changed: HashSet<&Path> = affected.iter().map(|(item, _)| &*item.path).collect();
+        let comes_back =
+            |item: &&Item| matches!(item.action, Action::Write | Action::Link(_)) && !changed.contains(&*item.path);
+        let back_count = self.items.iter().filter(comes_back).count();
         let gone_count = affected.iter().filter(|(item, _)| item.past.is_none()).count();
         let changed_count = affected.len() - gone_count;
         let owners = self.other_owners().map(|owners| format!(", among them files of {owners}")).unwrap_or_default();
@@ -132,9 +135,9 @@ impl Proposal<'_> {
                     Ok(uses) if !uses.locks.is_empty() => "is locked",
                     Ok(uses) if uses.opens.iter().any(writes) => "is open for writing",
                     Ok(uses) if uses.silent.is_empty() => return,
-                    // It is gone, or the user may not read it. Then its owner's programs are her concern.
-                    Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {
-                        return;
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => return,
+                    Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                        "is closed to you, and may be in use"
                     }
                     _ => "may be in use on a machine that does not answer",
                 };

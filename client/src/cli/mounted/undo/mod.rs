@@ -20,6 +20,7 @@ use holdfast_proto::pb::FileKind;
 use holdfast_trees::files::failed;
 use holdfast_trees::undo::apply::{Applier, is_unfinished};
 use holdfast_trees::undo::attributes::User;
+use holdfast_trees::undo::clones;
 use holdfast_trees::undo::job::Job;
 use holdfast_trees::undo::past::{self, Past, State};
 use holdfast_trees::undo::plan::{Action, Failures, Item, Plan, Planner, is_dir};
@@ -111,16 +112,12 @@ struct Run<'a> {
 /// # Errors
 /// Failed, with the last path that is not as it was.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
-    let unresolved = |path: &Path, error: std::io::Error| match error.kind() {
-        ErrorKind::NotFound => refused(path, "its directory is not there: name that one"),
-        _ => failed(path, &error),
-    };
     let source = if args.no_dereference { tree::resolve(&args.path) } else { tree::dereference(&args.path) };
-    let source = source.map_err(|error| unresolved(&args.path, error))?;
+    let source = source.map_err(|error| unresolved(&args.path, &error))?;
     let at = at::find(&args.at, &source)?;
     let shown = args.to.as_ref().unwrap_or(&args.path);
     let target = match &args.to {
-        Some(to) => tree::resolve(to).map_err(|error| unresolved(to, error))?,
+        Some(to) => tree::resolve(to).map_err(|error| unresolved(to, &error))?,
         None => source.clone(),
     };
     let tree = Tree::open(&target).map_err(|error| failed(shown, &error))?;
@@ -143,6 +140,14 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     run.progress.bar().finish_and_clear();
     done?;
     run.into_report().print(shown, args.dry_run, args.output).map(|()| ExitCode::SUCCESS)
+}
+
+/// Explains an error of `tree::resolve`.
+pub(super) fn unresolved(path: &Path, error: &std::io::Error) -> ClientError {
+    match error.kind() {
+        ErrorKind::NotFound => refused(path, "its directory is not there: name that one"),
+        _ => failed(path, error),
+    }
 }
 
 fn refused(path: &Path, why: &str) -> ClientError {
@@ -249,7 +254,9 @@ impl Run<'_> {
         self.show("comparing names:", true);
         let planned = Planner { past, tree: &self.tree, user, progress: &self.progress }.plan();
         self.show("changing names:", true);
-        planned.map_err(|error| failed(&self.args.path, &error))
+        let plan = planned.map_err(|error| failed(&self.args.path, &error))?;
+        self.present.iter().for_each(|present| present.review(&plan.items));
+        Ok(plan)
     }
 
     /// Returns whether it has tried to change anything.
@@ -267,7 +274,8 @@ impl Run<'_> {
             ));
         }
         let tries = !self.args.dry_run && !past.is_lost() && plan.items.iter().any(is_changed);
-        if self.present.is_none() {
+        let is_first = self.present.is_none();
+        if is_first {
             let change = |item: &Item| Some((item.path.clone(), Change::of(item)?));
             self.report.changes = plan.items.iter().filter_map(change).collect();
             if tries {
@@ -287,7 +295,8 @@ impl Run<'_> {
             if !job.is_copy {
                 plan = self.restore_names(job, plan)?;
             }
-            let applied = Applier::new(job, &plan.items).run(plan.failures.is_empty());
+            plan = self.clone_dirs(job, plan)?;
+            let applied = Applier::new(job, &plan.items).run(&plan.failures, !is_first);
             plan.failures.extend(applied.failures);
             self.report.spared_count = applied.spared_count;
             self.report.has_changed = true;
@@ -307,6 +316,7 @@ impl Run<'_> {
             plan = self.plan(job.past, job.user)?;
             let statuses = present::statuses(job.tree, &plan.items).into_iter().flatten();
             statuses.filter(|status| returned.contains(&status.ino())).for_each(|status| job.present.note(&status));
+            job.present.review(&plan.items);
             Applier::new(job, &plan.items).prepare_dirs();
         }
         for _ in 0..RENAME_ROUNDS_MAX {
@@ -318,12 +328,30 @@ impl Run<'_> {
         Ok(plan)
     }
 
+    /// Returns the plan for the rest.
+    fn clone_dirs(&self, job: Job<'_>, plan: Plan) -> Result<Plan, ClientError> {
+        let cloned = clones::bring_back(job, &plan);
+        if cloned.is_empty() {
+            return Ok(plan);
+        }
+        let plan = self.plan(job.past, job.user)?;
+        // A clone lacks only the hard links that lead out of it. All other differences come from other programs.
+        let is_cloned = |item: &Item| item.path.ancestors().any(|dir| cloned.contains(dir));
+        let is_own =
+            |item: &&Item| is_cloned(item) && item.past.is_some() && item.what.iter().all(|what| *what == "links");
+        for item in plan.items.iter().filter(is_own).filter(|item| item.live.is_some()) {
+            job.tree.pin(&item.path).and_then(|file| file.metadata()).iter().for_each(|file| job.present.note(file));
+        }
+        Ok(plan)
+    }
+
     /// Says what a plan does, asks the user, and prints the command that undoes it.
     fn agree_on(&mut self, past: &Past, user: &User, items: &[Item]) -> Result<Present, ClientError> {
         let statuses = present::statuses(&self.tree, items);
         let is_new = items.first().is_some_and(|top| top.is_top() && top.live.is_none());
         let above = self.tree.place(Path::new("")).and_then(|(dir, _)| dir.metadata()).ok().filter(|_| is_new);
         let present = Present::of(statuses.iter().chain([&above]).flatten());
+        present.review(items);
         let path = quote_path(&self.target);
         if self.args.to.is_some() {
             self.tell_way_back(is_new.then(|| format!("holdfast rmr {path}")));
