@@ -10,7 +10,7 @@ use bytes::Bytes;
 use holdfast_proto::limits::*;
 use holdfast_proto::op::{List, Sender, ask_lists, ask_name, op_lists, op_name, op_sender};
 use holdfast_proto::pb::{self, mutation::Op, query::Ask};
-use holdfast_proto::{FsErrno, Op as _, ROOT_INO, guess};
+use holdfast_proto::{FsErrno, Op as _, ROOT_INO, guess, listing};
 use std::cell::Cell;
 
 /// That takes a node some tens of milliseconds.
@@ -188,6 +188,12 @@ impl Worst {
             Ask::Owned(ask) => ask.ino = dir,
             Ask::Totals(ask) => (ask.ino, ask.after) = (dir, vec![dir; MOVE_DEPTH_MAX]),
             Ask::Changes(ask) => (ask.root, ask.from_oldest) = (dir, true),
+            Ask::Digests(ask) => ask.ino = dir,
+            Ask::Listings(ask) => {
+                let dirs = self.ends[..chains].iter().cycle().take(listing::STARTS_MAX);
+                ask.starts = dirs.map(|&(ino, _)| pb::ListingStart { ino, after: 0 }).collect();
+                ask.set_detail(pb::ListingDetail::Digests);
+            }
             Ask::Follow(ask) => {
                 ask.files = self.files(chains, BACKGROUND_BATCH_MAX, |ino| self.version(ino));
                 ask.closed = vec![heavy; BACKGROUND_BATCH_MAX];
