@@ -50,6 +50,14 @@ states_are_sound() { as_user bash -c '. target/demo/env && holdfast cluster veri
 # Checks once, without waiting: make demo-stop must return only when everything is gone.
 nothing_left() { [ ! -e "$demo" ] && ! mounted && ! pgrep -af -- "$copy/bin/(metad|holdfast)"; }
 
+# The quick start goes on with the same two programs.
+init_mounts() {
+  as_user env PATH="$copy/bin:/usr/bin:/bin" bash -c 'holdfast init data --dir ~/holdfast >init.log 2>&1 &
+    trap "kill $! && wait" EXIT
+    timeout 120 sh -c "until grep -q \"is mounted\" init.log; do sleep 0.2; done" &&
+      echo hello >~/holdfast/mnt/data/hello.txt && HOLDFAST_ENV_FILE=~/holdfast/client.env holdfast status data'
+}
+
 at_exit() {
   as_user deploy/demo.sh stop >/dev/null 2>&1
   rm -rf --one-file-system "$copy"
@@ -74,6 +82,7 @@ check "run again, it starts what is missing" starts_what_is_missing
 check "the nodes' states are sound and equal" states_are_sound
 check "make demo-stop ends with 0" as_user make demo-stop
 check "make demo-stop leaves nothing behind" nothing_left
+check "the same programs give the mount of the quick start" init_mounts
 
 printf '%d passed, %d failed\n' "$passed" "$failed"
 [ "$failed" = 0 ]

@@ -46,10 +46,20 @@ example_runs() (
   "$project/tree" "$HOLDFAST_META" | tee "$work/output" && [ "$(grep -c ': 5242880 bytes$' "$work/output")" = 3 ]
 )
 
+# The installation of the quick start, which has TLS.
+example_reaches_init() (
+  rm -rf "$work/init"
+  "$bin/holdfast" init data --dir "$work/init" >"$work/init.log" 2>&1 &
+  trap 'kill $! && wait' EXIT
+  timeout 120 sh -c 'until grep -q "is mounted" "$0"; do sleep 0.2; done' "$work/init.log" &&
+    HOLDFAST_ENV_FILE=$work/init/client.env "$project/tree" data | grep -c ': 5242880 bytes$' | grep -qx 3
+)
+
 check "the page has the example, in under 40 lines" make_project
 check "it builds outside the checkout" build
 check "it needs neither clap nor fuser" is_lean
 cluster_start
 check "it writes, lists, clones and reads a tree" example_runs
+check "it reaches a cluster of init" example_reaches_init
 rm -rf "$project"
 finish

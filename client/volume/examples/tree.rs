@@ -1,12 +1,12 @@
-//! Writes, lists, clones and reads a tree: `tree holdfast://10.0.0.1:9460/data`
+//! Writes, lists, clones and reads a tree: `tree data`, or `tree holdfast://10.0.0.1:9460/data`
 
 use holdfast_volume::{FileType, Options, Volume};
 use std::path::PathBuf;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let url = std::env::args().nth(1).ok_or("the URL of a volume is missing")?;
-    let volume = Volume::open(Options::new(&url)?).await?;
+    let name = std::env::args().nth(1).ok_or("the name or URL of a volume is missing")?;
+    let volume = Volume::open(Options::from_env(Some(&name))?).await?;
 
     volume.create_dir_all("example/v1/shards").await?;
     volume.write("example/v1/README", "three shards\n").await?;
