@@ -299,7 +299,7 @@ fn the_commands_of_the_manual_serve_files_that_a_writer_replaces_and_removes() {
         command.args(["cache", "serve", &volume, "--free-space-ratio=0"]).args(serve.split(' '));
         command
     });
-    let (options, _) = setting("echo HOLDFAST_MOUNT_OPTIONS=").split_once(' ').expect("is followed by its file");
+    let options = setting("holdfast attach data -o ");
     let reader = Mount::start_with(&meta, &["-o", options]);
     let writer = Mount::start(&meta);
     for round in 0..4 {

@@ -3,10 +3,12 @@
 use super::state::State;
 use super::systemd::Systemd;
 use crate::cli::block_on;
+use crate::cli::mount::line::Line;
 use crate::cli::output::Output;
 use holdfast_admin::install::{Attach, Layout, attach};
 use holdfast_common::error::ClientError;
 use serde_json::json;
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -14,8 +16,12 @@ const EXAMPLES: &str = "\
 Checks the bucket and the keys, and enables the unit that mounts /mnt/VOLUME. A client needs a grant, and a
 node the separate backup key if the volume has one.
 
+With -o, the volume is mounted anew. The command changes nothing if a program uses the mount, or if the mount does
+not start with these options.
+
 Examples:
   holdfast attach photos
+  holdfast attach photos -o noatime,cache-dir=/var/cache/holdfast
   holdfast attach payroll --no-mount --key-file /etc/holdfast/payroll-backup.key     # so that this node backs it up
 
 Exit codes: 0 done, 1 failed, 2 wrong usage.";
@@ -25,6 +31,9 @@ Exit codes: 0 done, 1 failed, 2 wrong usage.";
 pub struct Args {
     /// Name of the volume
     volume: String,
+    /// Options of the mount, with commas, in place of all that it has; they also count after a boot
+    #[arg(short, long, value_name = "LIST", conflicts_with = "no_mount")]
+    options: Option<String>,
     #[command(flatten)]
     flags: VolumeFlags,
     #[command(flatten)]
@@ -43,15 +52,20 @@ pub struct VolumeFlags {
 
 impl VolumeFlags {
     pub fn options(&self) -> Attach {
-        Attach { key_files: self.key_file.clone(), without_mount: self.no_mount }
+        Attach { key_files: self.key_file.clone(), without_mount: self.no_mount, mount_options: None }
     }
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
+    if let Some(list) = &args.options {
+        Line::of(&[args.volume.as_str(), "/mnt", "-o", list].map(OsString::from))?.parse()?;
+    }
     let mut systemd = Systemd::find("without them, use `holdfast mount`")?;
     let layout = Layout::system();
     let before = State::of(&layout);
-    block_on(attach(&layout, &args.volume, &args.flags.options(), &mut systemd, &args.output))?;
-    args.output.change(before.has_changed(&layout), json!({ "volume": args.volume }), "");
+    let options = Attach { mount_options: args.options.clone(), ..args.flags.options() };
+    block_on(attach(&layout, &args.volume, &options, &mut systemd, &args.output))?;
+    let has_changed = args.options.is_some() || before.has_changed(&layout);
+    args.output.change(has_changed, json!({ "volume": args.volume }), "");
     Ok(ExitCode::SUCCESS)
 }

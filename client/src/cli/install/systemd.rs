@@ -142,6 +142,11 @@ impl Services for Systemd {
         systemctl(&["stop"], service)
     }
 
+    /// Waits for the start, and also restarts the running units that require this one.
+    fn restart(&mut self, service: &Service) -> Result<(), ClientError> {
+        systemctl(&["restart"], service)
+    }
+
     fn check(&mut self, service: &Service) -> Result<(), ClientError> {
         match systemctl(&["is-failed"], service) {
             Ok(()) => Err(ClientError::Failed(format!("{} has failed: see {}", unit(service), self.log_of(service)))),

@@ -2,7 +2,7 @@
 //! Only `destroy` deletes files.
 
 use super::keys::{Keys, Kind};
-use super::{Attach, Layout, Services, Units, Work, bucket, proxy, refuse, services, summary};
+use super::{Attach, Layout, Services, Units, Work, bucket, mount_options, proxy, refuse, services, summary};
 use crate::lifecycle::destroy::{Destroyed, Destruction, volume_exists};
 use crate::{Operator, boxed};
 use holdfast_common::error::{ClientError, Context};
@@ -23,6 +23,9 @@ pub fn attach<'a>(
         let volume = MetaClient::connect(layout.cluster()?).await?.settings(name).await?;
         bucket::check_reachable(&volume).await?;
         if layout.is_proxy()? {
+            if options.mount_options.is_some() {
+                return Err(ClientError::Usage("this machine runs a proxy, and no mount: leave out -o".to_owned()));
+            }
             let _lock = layout.lock()?;
             return proxy::start(layout, name, services, operator).await;
         }
@@ -42,6 +45,9 @@ pub fn attach<'a>(
             return Ok(());
         }
         services::check_mount_point(layout, services, name)?;
+        if let Some(list) = &options.mount_options {
+            mount_options::change(layout, name, list, services)?;
+        }
         services::mount(services, name, operator).await?;
         operator.tell(&summary::mounted(layout, name));
         Ok(())

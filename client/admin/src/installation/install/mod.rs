@@ -15,6 +15,7 @@ mod join;
 mod keys;
 mod layout;
 mod leave;
+mod mount_options;
 mod options;
 mod pairs;
 mod proxy;

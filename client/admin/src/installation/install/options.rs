@@ -96,6 +96,8 @@ pub struct Attach {
     /// Further files that may have keys of volumes.
     pub key_files: Vec<PathBuf>,
     pub without_mount: bool,
+    /// Replace those that the mount has. As the argument of `mount -o`.
+    pub mount_options: Option<String>,
 }
 
 #[derive(Default)]

@@ -26,6 +26,11 @@ pub trait Services {
     /// Starts it unless it runs, and does not wait for it.
     fn start(&mut self, service: &Service) -> Result<(), ClientError>;
     fn stop(&mut self, service: &Service) -> Result<(), ClientError>;
+    /// Stops it if it runs, and starts it.
+    fn restart(&mut self, service: &Service) -> Result<(), ClientError> {
+        self.stop(service)?;
+        self.start(service)
+    }
     /// Fails if it has ended, and will not be started again.
     fn check(&mut self, service: &Service) -> Result<(), ClientError>;
     /// The file or the command that shows its log.
