@@ -7,6 +7,7 @@ pub mod block_file;
 pub mod certificate;
 pub mod clusters;
 pub mod core_dump;
+pub mod counted;
 pub mod env_file;
 pub mod environment;
 pub mod findings;

@@ -24,6 +24,9 @@ pub enum NodeError {
     /// It does not answer, or refuses the connection.
     #[error("{0}")]
     Unreachable(String),
+    /// One side has refused the other's certificate, or does not speak TLS.
+    #[error("{0}")]
+    Tls(String),
     /// It does not serve the user of this process.
     #[error("{0}")]
     OtherUser(String),

@@ -87,7 +87,8 @@ impl File {
     async fn create_as(tree: &Tree, caller: Caller, at: NameInDir) -> Result<File, ClientError> {
         let (flags, session) = (libc::O_WRONLY | libc::O_CREAT, tree.meta.session());
         let mode = AskedMode { mode: FILE_MODE, umask: UMASK };
-        let (attr, opened) = tree.vfs.create(RequestContext::NONE, caller, at.parent, at.name, mode, flags).await?;
+        let (attr, opened) =
+            tree.vfs.create(RequestContext::NONE, caller.into(), at.parent, at.name, mode, flags).await?;
         Ok(File::new(tree, session, attr.ino(), opened.fh))
     }
 

@@ -3,7 +3,6 @@
 
 use crate::http::plain;
 use crate::tree::{CALLER, Tree};
-use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use hyper::{Method, Request, Response, StatusCode, header};
 use s3s::Body;

@@ -1,6 +1,7 @@
 //! HTTP and HTTPS for both protocols. A change is durable before its client gets the answer.
 
 pub use crate::http::{only_reads, plain};
+use holdfast_meta::WorkingAhead;
 
 use crate::body::{SILENCE_MAX, Watched};
 use crate::dav::Dav;
@@ -11,7 +12,6 @@ use crate::metrics::CONNECTIONS;
 use crate::secrets::Secrets;
 use crate::tree::Tree;
 use holdfast_daemon::task;
-use holdfast_meta::MetaApi;
 use hyper::server::conn::http1;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};

@@ -36,7 +36,7 @@ pub(crate) const LIST_OK: u32 = R_OK | X_OK;
 
 #[derive(Clone)]
 pub struct Tree {
-    pub vfs: Arc<Vfs<MetaClient>>,
+    pub vfs: Arc<Vfs>,
     pub meta: Arc<MetaClient>,
     /// Lookups, opens and changes of names need this user's permissions.
     pub user: Caller,
@@ -301,9 +301,9 @@ impl Tree {
         with_attrs: bool,
         first_bytes: u32,
     ) -> impl Stream<Item = Result<pb::DirEntry, ClientError>> + use<> {
-        let first = (self.meta.clone(), Pages::new(ino.get(), first_bytes, with_attrs));
+        let first = (self.vfs.meta().clone(), Pages::new(ino.get(), first_bytes, with_attrs));
         let pages = stream::try_unfold(first, |(meta, mut pages)| async move {
-            let page = or_none(pages.next(&*meta, &CALLER.creds()).await)?.filter(|page| !page.is_empty());
+            let page = or_none(pages.next(&meta, &CALLER.creds()).await)?.filter(|page| !page.is_empty());
             pages.bytes_max = PAGE_BYTES;
             Ok::<_, ClientError>(page.map(|page| (stream::iter(page.into_iter().map(Ok)), (meta, pages))))
         });

@@ -1,9 +1,9 @@
 //! A small load of names by a client without a mount: creates names, renames some to another directory, removes some.
 //! It records what was acknowledged, and checks at the end that each name is where it must be.
 
+use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::url::MetaUrl;
-use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::{ROOT_INO, pb};
 use holdfast_tests::admin::runtime;
 use holdfast_tests::{crowd, process};

@@ -5,9 +5,9 @@
 //!
 //! Runs three nodes on this machine, which sync their logs. Prints one line for each measurement.
 
+use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::url::MetaUrl;
-use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::pb;
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::{admin, crowd, process};

@@ -12,9 +12,9 @@
 //! Prints one line a minute, and the result. Verifies the states at the end.
 
 use futures::StreamExt;
+use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::url::MetaUrl;
-use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::pb;
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::{admin, crowd, process};

@@ -3,9 +3,9 @@
 use futures::stream::{self, StreamExt, TryStreamExt};
 use holdfast_daemon::token::id_of;
 use holdfast_flags::tls::TlsFlags;
+use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::url::MetaUrl;
-use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::{ROOT_INO, pb};
 use std::env;
 

@@ -209,6 +209,6 @@ fn a_mount_with_writeback_learns_of_a_new_quota_and_keeps_the_files_that_it_has_
     fs::File::open(mount.path("d")).unwrap().sync_all().unwrap();
     assert_eq!(fs::read_dir(other.path("d")).unwrap().count(), count);
     // The directory counts too.
-    let usage = format!(" {} of 1 files", count + 1);
+    let usage = format!(" {} of 1 file or", count + 1);
     wait_for("the usage", || quota(&["get", &meta, "--uid", &uid]).contains(&usage).then_some(()));
 }

@@ -107,7 +107,7 @@ neither_a_wrong_clock_nor_an_empty_object_hides_a_backup() {
 
 upkeep_checks_the_replica() {
   begin; write one; copy; damage "$(block far 1)"
-  fails 1 holdfast upkeep --once; works holdfast volumes; says 'scrub: 1 objects'
+  fails 1 holdfast upkeep --once; works holdfast volumes; says 'scrub: 1 object is'
 }
 
 the_copier_names_an_unreadable_object_and_copies_the_others() {
@@ -197,7 +197,7 @@ a_scrub_without_the_key_checks_sizes_and_clears_only_its_own_findings() {
   cp sound "$object"; works scrub; says 'checksums were not verified'
   test "$(shows upkeep scrub problem) $(shows upkeep scrub without_key)" = 'None True'
   damage "$object"; fails 1 with_key holdfast fsck --deep
-  scrub; works holdfast volumes; says 'scrub: 1 objects'
+  scrub; works holdfast volumes; says 'scrub: 1 object is'
   cp sound "$object"; with_key scrub
   test "$(shows upkeep scrub problem) $(shows upkeep scrub without_key)" = 'None False'
 }
@@ -274,7 +274,7 @@ a_restored_volume_without_a_backup_prefers_its_source_to_a_later_owner() {
   works holdfast restore --as copy; says 'with 0 files'; says 'two clusters have backed it up'
   # The later owner prunes the source, so only its own backup is left.
   other holdfast owner --take; other holdfast gc --adopt; other holdfast backup --keep 1
-  works holdfast restore --as last; says 'with 1 files'; says 'this cluster has not made that backup'
+  works holdfast restore --as last; says 'with 1 file or'; says 'this cluster has not made that backup'
 }
 
 only_a_complete_load_ends_a_replica() {

@@ -74,13 +74,12 @@ fn licence_expressions_are_understood() {
 /// follows them, and should stay under five minutes on two cores. Measure `make demo` before you raise one.
 const CRATES_MAX: usize = 360;
 const LIBRARY_MIB_MAX: u64 = 20;
-const LARGE_LIBRARIES: [(&str, u64); 8] = [
+const LARGE_LIBRARIES: [(&str, u64); 7] = [
     ("holdfast", 32),
-    ("holdfast_admin", 79),
+    ("holdfast_admin", 73),
     ("holdfast_blocks", 33),
-    ("holdfast_meta", 29),
-    ("holdfast_mount", 24),
-    ("holdfast_volume", 30),
+    ("holdfast_meta", 32),
+    ("holdfast_vfs", 41),
     ("metad", 68),
     ("object_store", 31),
 ];

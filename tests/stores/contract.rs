@@ -133,7 +133,8 @@ async fn keeps_many(store: &Store, count: u64) {
 
 async fn keeps_a_file(store: Store) {
     let meta = Arc::new(MemoryMeta::new());
-    let data = testing::data(meta.clone(), store.clone(), DataConfig { block_bytes: 1 << 20, ..DataConfig::default() });
+    let data =
+        testing::data(meta.clone().into(), store.clone(), DataConfig { block_bytes: 1 << 20, ..DataConfig::default() });
     let body = Bytes::from((0..5_000_000_u32).map(|n| ((n * 7) >> 3) as u8).collect::<Vec<u8>>());
     let file = data.open(&meta.create(Ino::new(1)));
     data.write(&file, 1000, body.clone()).await.expect("write");
@@ -145,7 +146,7 @@ async fn keeps_a_file(store: Store) {
     assert_eq!((listed.len(), listed.iter().map(|(_, size)| size).sum::<u64>()), (5, 5_000_000 + sums_bytes));
 
     let other =
-        testing::data(meta.clone(), store.clone(), DataConfig { block_bytes: 1 << 20, ..DataConfig::default() });
+        testing::data(meta.clone().into(), store.clone(), DataConfig { block_bytes: 1 << 20, ..DataConfig::default() });
     let file = other.open(&meta.attr(Ino::new(1)).expect("attr"));
     let read = other.read(&file, 0, 6_000_000).await.expect("read").concat();
     assert!(read[..1000].iter().all(|byte| *byte == 0) && read[1000..] == body[..]);
@@ -291,7 +292,7 @@ async fn a_bucket_that_vanishes_fails_at_once_and_works_again_when_it_is_back() 
     let store = open(&StoreConfig::directory(&bucket).storage());
     object::prove(&store, BLOCK_BYTES).await.expect("prove");
     let meta = Arc::new(MemoryMeta::new());
-    let data = testing::data(meta.clone(), store, DataConfig { cache_bytes_max: 0, ..DataConfig::default() });
+    let data = testing::data(meta.clone().into(), store, DataConfig { cache_bytes_max: 0, ..DataConfig::default() });
     let file = data.open(&meta.create(Ino::new(1)));
     data.write(&file, 0, Bytes::from_static(b"before")).await.expect("write");
     data.flush(&file).await.expect("flush");

@@ -32,7 +32,7 @@ struct Setup {
     config: StoreConfig,
     store: Store,
     meta: Arc<MemoryMeta>,
-    data: Arc<Data<MemoryMeta>>,
+    data: Arc<Data>,
     _server: Server,
 }
 
@@ -85,8 +85,12 @@ impl Setup {
     }
 }
 
-fn reader(meta: &Arc<MemoryMeta>, store: &Store) -> Arc<Data<MemoryMeta>> {
-    testing::data(meta.clone(), store.clone(), DataConfig { block_bytes: BLOCK_BYTES_MIN, ..DataConfig::default() })
+fn reader(meta: &Arc<MemoryMeta>, store: &Store) -> Arc<Data> {
+    testing::data(
+        meta.clone().into(),
+        store.clone(),
+        DataConfig { block_bytes: BLOCK_BYTES_MIN, ..DataConfig::default() },
+    )
 }
 
 /// Two and a half blocks without repetitions.

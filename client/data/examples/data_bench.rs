@@ -35,7 +35,7 @@ async fn run(store: Store, mebibytes: u64) -> Result<(), ClientError> {
     let body = Bytes::from((0..REQUEST_BYTES).map(|n| ((n * 31) >> 3) as u8).collect::<Vec<u8>>());
     let config = DataConfig::default();
 
-    let data = testing::data(meta.clone(), store.clone(), config.clone());
+    let data = testing::data(meta.clone().into(), store.clone(), config.clone());
     let file = data.open(&meta.create(Ino::new(1)));
     let start = Instant::now();
     for n in 0..mebibytes {
@@ -46,7 +46,7 @@ async fn run(store: Store, mebibytes: u64) -> Result<(), ClientError> {
     data.release(file).await;
 
     // A second Data: nothing cached here, though the kernel has the objects in its page cache.
-    let data = testing::data(meta.clone(), store.clone(), config.clone());
+    let data = testing::data(meta.clone().into(), store.clone(), config.clone());
     let file = open(&data, &meta)?;
     read(&data, &file, mebibytes, &body, "first read").await?;
     let cached = mebibytes.min(config.cache_bytes_max / REQUEST_BYTES / 2);
@@ -65,13 +65,13 @@ async fn run(store: Store, mebibytes: u64) -> Result<(), ClientError> {
     Ok(())
 }
 
-fn open(data: &Data<MemoryMeta>, meta: &MemoryMeta) -> Result<Arc<holdfast_data::OpenFile>, ClientError> {
+fn open(data: &Data, meta: &MemoryMeta) -> Result<Arc<holdfast_data::OpenFile>, ClientError> {
     let attr = meta.attr(Ino::new(1)).ok_or_else(|| ClientError::Protocol("the file is gone".into()))?;
     Ok(data.open(&attr))
 }
 
 async fn read(
-    data: &Data<MemoryMeta>,
+    data: &Data,
     file: &holdfast_data::OpenFile,
     mebibytes: u64,
     body: &Bytes,

@@ -172,7 +172,7 @@ async fn a_block_with_a_wrong_byte_is_an_error_and_a_wrong_transfer_is_not() {
     let file = f.data.open(&f.meta.create(INO));
     f.data.write(&file, 0, fill(5, 1000)).await.expect("write");
     f.data.flush(&file).await.expect("flush");
-    let other = testing::data(f.meta.clone(), f.fault.store(), small());
+    let other = testing::data(f.meta.clone().into(), f.fault.store(), small());
     let file = other.open(&f.meta.attr(INO).expect("attr"));
 
     f.fault.set(|faults| faults.gets_wrong = true);
@@ -188,7 +188,7 @@ async fn a_block_with_a_wrong_byte_is_an_error_and_a_wrong_transfer_is_not() {
             faults.get_wrong_next = u32::from(once);
             faults.get_short_next = u32::from(!once);
         });
-        let third = testing::data(f.meta.clone(), f.fault.store(), small());
+        let third = testing::data(f.meta.clone().into(), f.fault.store(), small());
         let file = third.open(&f.meta.attr(INO).expect("attr"));
         assert_eq!(third.read(&file, 0, 1000).await.expect("read").concat(), vec![5; 1000]);
     }
@@ -200,7 +200,7 @@ async fn a_list_that_others_made_old_is_asked_for_again() {
     let file = f.data.open(&f.meta.create(INO));
     f.data.write(&file, 0, fill(5, 1000)).await.expect("write");
     f.data.flush(&file).await.expect("flush");
-    let other = testing::data(f.meta.clone(), f.fault.store(), DataConfig { cache_bytes_max: 0, ..small() });
+    let other = testing::data(f.meta.clone().into(), f.fault.store(), DataConfig { cache_bytes_max: 0, ..small() });
     let seen = other.open(&f.meta.attr(INO).expect("attr"));
     assert_eq!(other.read(&seen, 0, 10).await.expect("read").concat(), vec![5; 10]);
 
@@ -226,7 +226,7 @@ async fn data_of_a_lost_session_is_saved_under_the_next_one() {
     f.data.write(&file, 200_050, fill(5, 10)).await.expect("write");
     f.data.flush(&file).await.expect("flush");
 
-    let other = testing::data(f.meta.clone(), f.fault.store(), small());
+    let other = testing::data(f.meta.clone().into(), f.fault.store(), small());
     let found = other.read(&other.open(&f.meta.attr(INO).expect("attr")), 0, 1 << 20).await.expect("read").concat();
     assert!(found == [vec![1; 200_000], [0, 2, 0, 3, 4, 5].map(|byte| [byte; 10]).concat()].concat());
 }
@@ -353,7 +353,8 @@ async fn a_write_waits_for_a_store_that_is_only_slow() {
     let f = fixture(small(), Tuning::default()).await;
     let store = Store::new(f.fault.clone(), Policy::default());
     let tuning = Tuning { memory_wait_max: Duration::from_millis(100), ..Tuning::default() };
-    let data = testing::data(f.meta.clone(), store, DataConfig { buffer_bytes_max: 256 << 10, tuning, ..small() });
+    let data =
+        testing::data(f.meta.clone().into(), store, DataConfig { buffer_bytes_max: 256 << 10, tuning, ..small() });
     let file = data.open(&f.meta.create(INO));
     f.fault.set(|faults| faults.put_delay = Duration::from_millis(600));
     for at in 0..9 {
@@ -376,7 +377,7 @@ async fn small_writes_between_two_syncs_share_objects() {
     let puts = f.fault.counts().puts;
     f.data.flush(&file).await.expect("flush");
     assert_eq!((f.fault.counts().puts - puts, f.meta.commits()), (2, 1), "100 KB in blocks of 64 KiB");
-    let other = testing::data(f.meta.clone(), f.fault.store(), small());
+    let other = testing::data(f.meta.clone().into(), f.fault.store(), small());
     let seen = other.open(&f.meta.attr(INO).expect("attr"));
     for n in 0..99 {
         assert_eq!(other.read(&seen, n * 10_000, 1001).await.expect("read").concat()[998..], [n as u8, n as u8, 0][..]);
@@ -421,7 +422,7 @@ async fn one_block_wanted_by_many_is_fetched_once() {
     let file = f.data.open(&f.meta.create(INO));
     f.data.write(&file, 0, fill(1, BLOCK_BYTES_MIN as usize)).await.expect("write");
     f.data.flush(&file).await.expect("flush");
-    let other = testing::data(f.meta.clone(), f.fault.store(), small());
+    let other = testing::data(f.meta.clone().into(), f.fault.store(), small());
     let file = other.open(&f.meta.attr(INO).expect("attr"));
     f.fault.set(|faults| faults.get_delay = Duration::from_millis(30));
     let reads = (0..20).map(|n| other.read(&file, n * 1000, 1000));

@@ -12,7 +12,6 @@ use bytes::Bytes;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
-use holdfast_meta::MetaApi;
 use holdfast_notes::kinds::{self, COMMIT, KeptBlock, KeptFile, KeptUpload};
 use holdfast_notes::{Edit, Found, Key, Parcel};
 use holdfast_proto::bugs::{Bug, planted};
@@ -40,7 +39,7 @@ fn loss_of(note: &kinds::File) -> Option<ClientError> {
     (note.losses > 0 && note.is_untold).then(|| refusal.unwrap_or_else(failure))
 }
 
-impl<M: MetaApi> Data<M> {
+impl Data {
     /// The full blocks that `pack_dirty` would give now.
     pub fn payloads(&self) -> Vec<Bytes> {
         self.unkept().flat_map(|inode| inode.state.lock().dirty().payloads()).collect()

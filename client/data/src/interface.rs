@@ -7,8 +7,10 @@ use crate::loose_pieces::LoosePieces;
 use crate::loss::Losses;
 use crate::reclaimer::DeletionGuard;
 use crate::slice_ids::SliceIds;
-use crate::{Aim, Cut, Data, DropEpoch, Limit, Near, OpenFile, Payload, Prefetcher, Scope, Seek};
-use crate::{SessionId, Sharing, Shown, Times, Unsaved, WrittenBy};
+use crate::{
+    Aim, Cut, Data, DropEpoch, Limit, Near, OpenFile, Payload, Prefetcher, Scope, Seek, SessionId, Sharing, Shown,
+    Times, Unsaved, WrittenBy,
+};
 use bytes::Bytes;
 use delegate::delegate;
 use holdfast_blocks::group;
@@ -16,7 +18,7 @@ use holdfast_blocks::staging::disk::DiskStage;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_common::wait::Wait;
-use holdfast_meta::{MetaApi, MutationContext};
+use holdfast_meta::MutationContext;
 use holdfast_proto::pb;
 use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
@@ -24,15 +26,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::OwnedMutexGuard;
 
-impl<M: MetaApi> Data<M> {
+impl Data {
     /// For the owner of a policy that decides which files to fetch ahead.
-    pub fn prefetcher(&self) -> Arc<Prefetcher<M>> {
+    pub fn prefetcher(&self) -> Arc<Prefetcher> {
         self.prefetcher.clone()
     }
 
     /// For one commit under the present session.
     pub fn loose_pieces(&self) -> LoosePieces<'_> {
-        let session = SessionId::of(&**self.files.meta());
+        let session = SessionId::of(self.files.meta());
         LoosePieces { uploader: &self.uploader, slice_ids: self.slice_ids(), session }
     }
 

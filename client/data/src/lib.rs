@@ -28,7 +28,7 @@ use holdfast_blocks::BlockStore;
 use holdfast_blocks::cache::memory::MemCache;
 use holdfast_blocks::read::{Blocks, Parts};
 use holdfast_common::HasIno;
-use holdfast_meta::MetaApi;
+use holdfast_meta::Meta;
 use holdfast_proto::pb;
 use read_ahead::ReadAhead;
 use reader::Reader;
@@ -100,22 +100,22 @@ mod reclaimer_test;
 pub mod testing;
 
 /// The data path of one mount. All parts may be called from many tasks at once, inside a tokio runtime.
-pub struct Data<M> {
-    files: Arc<Files<M>>,
-    writer: Writer<M>,
-    flusher: Arc<Flusher<M>>,
-    committer: Arc<Committer<M>>,
+pub struct Data {
+    files: Arc<Files>,
+    writer: Writer,
+    flusher: Arc<Flusher>,
+    committer: Arc<Committer>,
     uploader: Arc<Uploader>,
-    reader: Reader<M>,
-    fetcher: Arc<Fetcher<M>>,
-    read_ahead: Arc<ReadAhead<M>>,
-    prefetcher: Arc<Prefetcher<M>>,
-    compactor: Arc<Compactor<M>>,
-    reclaimer: Reclaimer<M>,
+    reader: Reader,
+    fetcher: Arc<Fetcher>,
+    read_ahead: Arc<ReadAhead>,
+    prefetcher: Arc<Prefetcher>,
+    compactor: Arc<Compactor>,
+    reclaimer: Reclaimer,
 }
 
-impl<M: MetaApi> Data<M> {
-    pub fn new(meta: Arc<M>, store: BlockStore, config: DataConfig) -> Arc<Self> {
+impl Data {
+    pub fn new(meta: Meta, store: BlockStore, config: DataConfig) -> Arc<Self> {
         let config = Arc::new(config);
         let files = Arc::new(Files::new(meta.clone(), config.block_bytes));
         let slice_ids = Arc::new(SliceIds::new(meta.notes(), config.has_frames, store.disk_stage.clone()));

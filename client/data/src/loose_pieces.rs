@@ -4,7 +4,7 @@
 use crate::session_id::SessionId;
 use crate::slice_ids::SliceIds;
 use crate::uploader::Uploader;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures::future::{BoxFuture, try_join_all};
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_blocks::keys::slice_blocks;
@@ -37,8 +37,8 @@ pub struct LoosePieces<'a> {
 /// The futures are boxed, so that other crates do not compile them again.
 impl LoosePieces<'_> {
     /// Each part has its offset in the file. Returns when all are durable.
-    pub fn store(&self, parts: Vec<(u64, Bytes)>) -> BoxFuture<'_, Result<Vec<pb::Piece>, ClientError>> {
-        let uploads = stream::iter(parts).map(|(offset, bytes)| self.store_part(offset, bytes));
+    pub fn store(&self, parts: Vec<(u64, BytesMut)>) -> BoxFuture<'_, Result<Vec<pb::Piece>, ClientError>> {
+        let uploads = stream::iter(parts).map(|(offset, bytes)| self.store_part(offset, bytes.freeze()));
         Box::pin(uploads.buffered(PARTS_MAX).try_concat())
     }
 

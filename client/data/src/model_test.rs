@@ -25,7 +25,7 @@ const WINDOW: usize = 1 << 20;
 pub struct Fixture {
     pub meta: Arc<MemoryMeta>,
     pub fault: Arc<FaultStore>,
-    pub data: Arc<Data<MemoryMeta>>,
+    pub data: Arc<Data>,
     _dir: tempfile::TempDir,
 }
 
@@ -50,7 +50,7 @@ pub async fn fixture(config: DataConfig, tuning: Tuning) -> Fixture {
     local.prepare().await.expect("prepare");
     let meta = Arc::new(MemoryMeta::new());
     let fault = Arc::new(FaultStore::new(Arc::new(local)));
-    let data = testing::data(meta.clone(), fault.store(), DataConfig { tuning, ..config });
+    let data = testing::data(meta.clone().into(), fault.store(), DataConfig { tuning, ..config });
     Fixture { meta, fault, data, _dir: dir }
 }
 
@@ -211,7 +211,7 @@ async fn run(seed: u64, steps: u32, faulty: bool) {
     fixture.fault.set(|faults| *faults = Default::default());
 
     // What another mount, with nothing cached, makes of it.
-    let other = testing::data(fixture.meta.clone(), fixture.fault.store(), small());
+    let other = testing::data(fixture.meta.clone().into(), fixture.fault.store(), small());
     let file = other.open(&fixture.meta.attr(INO).expect("attr"));
     for from in [0, BEFORE_BORDER] {
         let got = other.read(&file, from, WINDOW as u32).await.expect("read").concat();

@@ -12,7 +12,7 @@ use holdfast_blocks::read::{Bet, Blocks, Manner, Parts, Prefetches};
 use holdfast_common::Ino;
 use holdfast_common::lru::Lru;
 use holdfast_daemon::task;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::{Meta, own_creds};
 use holdfast_proto::pb;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -41,8 +41,8 @@ struct List {
     at: Instant,
 }
 
-pub struct Prefetcher<M> {
-    meta: Arc<M>,
+pub struct Prefetcher {
+    meta: Meta,
     config: Arc<DataConfig>,
     pub(crate) prefetches: Arc<Prefetches>,
     disk: Option<Arc<DiskCache>>,
@@ -51,15 +51,15 @@ pub struct Prefetcher<M> {
     stop: CancellationToken,
 }
 
-impl<M> Prefetcher<M> {
+impl Prefetcher {
     /// Ends all prefetching, for good.
     pub fn stop(&self) {
         self.stop.cancel();
     }
 }
 
-impl<M: MetaApi> Prefetcher<M> {
-    pub(crate) fn new(meta: Arc<M>, config: Arc<DataConfig>, blocks: Arc<Blocks>, parts: Arc<Parts>) -> Self {
+impl Prefetcher {
+    pub(crate) fn new(meta: Meta, config: Arc<DataConfig>, blocks: Arc<Blocks>, parts: Arc<Parts>) -> Self {
         let disk = blocks.store.disk_cache.clone().filter(|_| !blocks.store.leaves_to_group());
         let stop = CancellationToken::new();
         let prefetches = Prefetches::new(blocks, parts, config.read_ahead_budget(), stop.clone());

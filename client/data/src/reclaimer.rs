@@ -11,7 +11,7 @@ use holdfast_blocks::keys::{BlockName, slice_blocks};
 use holdfast_blocks::object::DELETE_ALL_MAX;
 use holdfast_blocks::read::Blocks;
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::{Meta, own_creds};
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb;
@@ -23,16 +23,16 @@ const REQUESTS_MAX: usize = 4;
 /// Says whether this cluster may delete in the volume's bucket now.
 pub(crate) type DeletionGuard = Box<dyn Fn() -> BoxFuture<'static, bool> + Send + Sync>;
 
-pub struct Reclaimer<M> {
-    meta: Arc<M>,
+pub struct Reclaimer {
+    meta: Meta,
     block_bytes: u32,
     blocks: Arc<Blocks>,
     reclaiming: tokio::sync::Mutex<()>,
     deletion_guard: OnceLock<DeletionGuard>,
 }
 
-impl<M: MetaApi> Reclaimer<M> {
-    pub(crate) fn new(meta: Arc<M>, block_bytes: u32, blocks: Arc<Blocks>) -> Self {
+impl Reclaimer {
+    pub(crate) fn new(meta: Meta, block_bytes: u32, blocks: Arc<Blocks>) -> Self {
         Reclaimer {
             meta,
             block_bytes,

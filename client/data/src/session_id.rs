@@ -1,9 +1,9 @@
-//! The id of a session. `MetaApi`, messages and notes have it as a bare `u64`: it is converted where those are called,
+//! The id of a session. `Meta`, messages and notes have it as a bare `u64`: it is converted where those are called,
 //! built or read, and nowhere else.
 
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, await_next_session};
+use holdfast_meta::Meta;
 use holdfast_notes::kinds::Holder;
 use holdfast_proto::{pb, slice_id};
 use std::fmt;
@@ -25,7 +25,7 @@ impl SessionId {
     }
 
     /// The session that the client has now.
-    pub fn of(meta: &impl MetaApi) -> SessionId {
+    pub fn of(meta: &Meta) -> SessionId {
         SessionId(meta.session())
     }
 
@@ -38,8 +38,8 @@ impl SessionId {
     ///
     /// # Errors
     /// The client still has this session.
-    pub async fn await_next(self, meta: &impl MetaApi, ino: Ino) -> Result<(), ClientError> {
-        await_next_session(meta, self.0, ino.get()).await
+    pub async fn await_next(self, meta: &Meta, ino: Ino) -> Result<(), ClientError> {
+        meta.await_next_session(self.0, ino.get()).await
     }
 }
 

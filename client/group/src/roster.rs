@@ -4,7 +4,7 @@
 use crate::placement::Placement;
 use holdfast_blocks::keys::BlockName;
 use holdfast_daemon::task;
-use holdfast_meta::{MetaApi, MetaClient, own_creds};
+use holdfast_meta::{MetaClient, own_creds};
 use holdfast_proto::pb::{self, group_query::About};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

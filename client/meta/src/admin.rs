@@ -3,7 +3,7 @@
 use crate::config::MetaConfig;
 use crate::connection::known::Known;
 use crate::renewal;
-use crate::transport::channel::{self, AttachError, describe, refused};
+use crate::transport::channel::{self, AttachError, TLS_FAILS, describe, patience_with_tls, refused};
 use futures::future::join_all;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::clusters::{self, Claim};
@@ -67,6 +67,7 @@ async fn ask_through(config: &MetaConfig, addr: &str, member: Option<u64>) -> Re
     channel::note_failure(addr, &error);
     Err(match error {
         AttachError::OtherUser => NodeError::OtherUser(error.to_string()),
+        AttachError::Tls(why) => NodeError::Tls(why),
         _ => NodeError::Unreachable(error.to_string()),
     })
 }
@@ -317,7 +318,10 @@ pub async fn call_leader<T>(
     let started = Instant::now();
     loop {
         let views = cluster_status(config).await;
-        let deadline = config.call_deadline.saturating_add(time_for_slow_disks(&views));
+        let deadline = match fails_tls_everywhere(&views) {
+            true => patience_with_tls(config.call_deadline),
+            false => config.call_deadline.saturating_add(time_for_slow_disks(&views)),
+        };
         match try_leader(config, &views, &ask).await {
             Err(ClientError::Unavailable(_)) if started.elapsed() < deadline => {
                 tokio::time::sleep(CHANGE_PAUSE).await;
@@ -325,6 +329,10 @@ pub async fn call_leader<T>(
             end => return end,
         }
     }
+}
+
+fn fails_tls_everywhere(views: &[NodeView]) -> bool {
+    views.iter().all(|view| matches!(view.status, Err(NodeError::Tls(_))))
 }
 
 fn time_for_slow_disks(views: &[NodeView]) -> Duration {
@@ -371,6 +379,9 @@ pub fn no_leader(views: &[NodeView]) -> String {
     if let Some(all) = views.iter().map(said).collect::<Option<Vec<_>>>() {
         if let Some(why) = holdfast_daemon::machine::refusal() {
             return format!("{why} ({})", all.join(", "));
+        }
+        if fails_tls_everywhere(views) {
+            return format!("{TLS_FAILS} ({})", all.join(", "));
         }
         return format!("no metadata node of {} answers; are they running? ({})", addrs.join(","), all.join(", "));
     }

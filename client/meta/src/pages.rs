@@ -1,6 +1,7 @@
 //! Lists a directory, one page at a time. An entry that is there all the time comes exactly once.
 
-use crate::MetaApi;
+use crate::Meta;
+use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
 
@@ -28,11 +29,17 @@ impl Pages {
     ///
     /// # Errors
     /// ESTALE or ENOENT: the directory was removed. After any error, the next call asks for the same page.
-    pub async fn next(&mut self, meta: &impl MetaApi, creds: &pb::Creds) -> Result<Vec<pb::DirEntry>, ClientError> {
-        let Pages { ino, bytes_max, with_attrs, after: Some(after) } = *self else { return Ok(Vec::new()) };
-        let page = meta.query(creds, pb::ReaddirQuery { ino, after, bytes_max, with_attrs }).await?.reply;
-        self.after = next_cookie(&page)?;
-        Ok(page.entries)
+    pub fn next<'a>(
+        &'a mut self,
+        meta: &'a Meta,
+        creds: &'a pb::Creds,
+    ) -> BoxFuture<'a, Result<Vec<pb::DirEntry>, ClientError>> {
+        Box::pin(async move {
+            let Pages { ino, bytes_max, with_attrs, after: Some(after) } = *self else { return Ok(Vec::new()) };
+            let page = meta.query(creds, pb::ReaddirQuery { ino, after, bytes_max, with_attrs }).await?.reply;
+            self.after = next_cookie(&page)?;
+            Ok(page.entries)
+        })
     }
 }
 

@@ -6,25 +6,25 @@ use crate::orphans::Orphans;
 use crate::pages::PageCache;
 use crate::{Outages, VfsOptions, abandoned};
 use holdfast_data::Data;
-use holdfast_meta::MetaApi;
+use holdfast_meta::Meta;
 use holdfast_notes::Notes;
 use std::sync::Arc;
 
-pub(crate) struct Base<M: MetaApi> {
-    pub meta: Arc<M>,
-    pub data: Arc<Data<M>>,
+pub(crate) struct Base {
+    pub meta: Meta,
+    pub data: Arc<Data>,
     pub notes: Notes,
     pub options: VfsOptions,
     pub outages: Outages,
     pub inodes: Arc<Inodes>,
-    pub pages: Arc<PageCache<M>>,
-    pub orphans: Orphans<M>,
+    pub pages: Arc<PageCache>,
+    pub orphans: Orphans,
     pub files: Arc<OpenFiles>,
     pub abandoned: Arc<abandoned::Table>,
 }
 
-impl<M: MetaApi> Base<M> {
-    pub fn new(meta: Arc<M>, data: Arc<Data<M>>, options: VfsOptions) -> Self {
+impl Base {
+    pub fn new(meta: Meta, data: Arc<Data>, options: VfsOptions) -> Self {
         let notes = meta.notes();
         let inodes = Arc::new(Inodes::new(options.open_cache));
         let outages = Outages::new(meta.clone(), data.clone());

@@ -3,9 +3,10 @@
 
 use crate::locks::InheritedLocks;
 use crate::{Access, Fh, FileHandle, Owners, Vfs, attr_of};
+use futures::future::BoxFuture;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::own_creds;
 use holdfast_notes::{Found, kinds};
 use holdfast_proto::pb;
 use std::ops::Range;
@@ -13,23 +14,25 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// An open file whose size is known.
     ///
     /// # Errors
     /// EBADF, or the cluster does not answer.
-    pub async fn known_file(&self, fh: Fh) -> Result<Arc<FileHandle>, ClientError> {
-        let handle = self.files.file(fh)?;
-        if handle.is_inherited.load(Relaxed) {
-            let asked =
-                Box::pin(async { self.meta.query(&own_creds(), pb::GetattrQuery { ino: handle.ino.get() }).await });
-            let mut attr = attr_of(asked.await?.reply)?;
-            handle.file.learn(&attr);
-            self.pages.update(handle.ino, |pages| pages.generation = attr.generation);
-            self.inodes.received(&mut attr, Instant::now());
-            handle.is_inherited.store(false, Relaxed);
-        }
-        Ok(handle)
+    pub fn known_file(&self, fh: Fh) -> BoxFuture<'_, Result<Arc<FileHandle>, ClientError>> {
+        Box::pin(async move {
+            let handle = self.files.file(fh)?;
+            if handle.is_inherited.load(Relaxed) {
+                let asked =
+                    Box::pin(async { self.meta.query(&own_creds(), pb::GetattrQuery { ino: handle.ino.get() }).await });
+                let mut attr = attr_of(asked.await?.reply)?;
+                handle.file.learn(&attr);
+                self.pages.update(handle.ino, |pages| pages.generation = attr.generation);
+                self.inodes.received(&mut attr, Instant::now());
+                handle.is_inherited.store(false, Relaxed);
+            }
+            Ok(handle)
+        })
     }
 
     /// Takes over what an earlier process has noted, and the data in its parcel. Sends nothing, so the parcel stays

@@ -10,7 +10,7 @@ use std::time::Instant;
 const INO: Ino = Ino::new(7);
 
 /// A file with unsaved data of this process. Another client has changed it at this time, unknown to the mount.
-async fn written_file(changed: pb::TimeSpec) -> (Arc<Vfs<FakeMeta>>, Fh) {
+async fn written_file(changed: pb::TimeSpec) -> (Arc<Vfs>, Fh) {
     let meta = FakeMeta::new(move |call| match call {
         Call::Ask(pb::query::Ask::Open(_)) => say_attr(file_attr(INO, 1, 1)),
         // As for a history that is too coarse to tell what has changed.

@@ -79,10 +79,11 @@ use attributes::Attributes;
 use base::Base;
 use bytes::Bytes;
 use file_uses::FileUses;
+use futures::future::BoxFuture;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Data, Unsaved};
-use holdfast_meta::MetaApi;
+use holdfast_meta::Meta;
 use holdfast_notes::Notes;
 use holdfast_proto::{FsErrno, Name, pb};
 use inodes::Inodes;
@@ -107,28 +108,28 @@ use writer::Writer;
 const ATIMES_AT_END: Duration = Duration::from_secs(5);
 
 /// One mounted filesystem. All methods may be called from many tasks at once.
-pub struct Vfs<M: MetaApi> {
-    meta: Arc<M>,
-    data: Arc<Data<M>>,
+pub struct Vfs {
+    meta: Meta,
+    data: Arc<Data>,
     notes: Notes,
     options: VfsOptions,
     // The parts. Each knows only those above it.
     inodes: Arc<Inodes>,
-    pages: Arc<PageCache<M>>,
-    orphans: Orphans<M>,
+    pages: Arc<PageCache>,
+    orphans: Orphans,
     files: Arc<OpenFiles>,
     abandoned: Arc<abandoned::Table>,
-    attributes: Arc<Attributes<M>>,
-    permissions: Permissions<M>,
-    reader: Arc<Reader<M>>,
-    writer: Arc<Writer<M>>,
-    directory_locks: Arc<DirectoryLocks<M>>,
-    fence: Arc<Fence<M>>,
-    locks: Arc<Locks<M>>,
-    mappings: MappingGuard<M>,
+    attributes: Arc<Attributes>,
+    permissions: Permissions,
+    reader: Arc<Reader>,
+    writer: Arc<Writer>,
+    directory_locks: Arc<DirectoryLocks>,
+    fence: Arc<Fence>,
+    locks: Arc<Locks>,
+    mappings: MappingGuard,
     tree_walks: tree_walks::TreeWalks,
     file_uses: FileUses,
-    moments: moments::Moments<M>,
+    moments: moments::Moments,
     removers: process::removers::Removers,
     /// Unset without a kernel.
     device: OnceLock<Device>,
@@ -136,8 +137,8 @@ pub struct Vfs<M: MetaApi> {
     subscribers: Subscribers,
 }
 
-impl<M: MetaApi> Vfs<M> {
-    pub fn new(meta: Arc<M>, data: Arc<Data<M>>, options: VfsOptions) -> Arc<Self> {
+impl Vfs {
+    pub fn new(meta: Meta, data: Arc<Data>, options: VfsOptions) -> Arc<Self> {
         data.trust_writers();
         let base = Base::new(meta, data, options);
         let attributes = Arc::new(Attributes::new(&base));
@@ -212,34 +213,38 @@ impl<M: MetaApi> Vfs<M> {
 
     /// Makes all written data durable, at unmount. Failures are logged. True if there were none, and a mount has lost
     /// no data before.
-    pub async fn shutdown(&self) -> bool {
-        // Programs behind a kernel often miss the error of a close.
-        let mut clean = self.pages.kernel().is_none() || !self.data.losses().has_lost_data();
-        clean &= self.close_files().await;
-        clean &= self.data.save_all_closed().await;
-        // An unmount does not wait for a cluster that is away.
-        if tokio::time::timeout(ATIMES_AT_END, self.reader.send_atimes()).await.is_err() {
-            tracing::debug!("access times of the last reads were not sent");
-        }
-        clean
+    pub fn shutdown(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            // Programs behind a kernel often miss the error of a close.
+            let mut clean = self.pages.kernel().is_none() || !self.data.losses().has_lost_data();
+            clean &= self.close_files().await;
+            clean &= self.data.save_all_closed().await;
+            // An unmount does not wait for a cluster that is away.
+            if tokio::time::timeout(ATIMES_AT_END, self.reader.send_atimes()).await.is_err() {
+                tracing::debug!("access times of the last reads were not sent");
+            }
+            clean
+        })
     }
 
     /// Saves and closes the files that are still open. Data that the store refuses stays. False: some data is lost.
-    pub async fn close_files(&self) -> bool {
-        let mut clean = true;
-        for (fh, handle) in self.files.take_files() {
-            let flushed = self.data.flush_handle(&handle.file, Unsaved::StaysAtSync).await;
-            self.data.release(handle.file.clone()).await;
-            if let Err(error) = flushed
-                && self.data.dirty_size(handle.ino).is_none()
-            {
-                tracing::error!(ino = handle.ino.get(), fh = fh.0, %error, "data of an open file was lost at unmount");
-                clean = false;
+    pub fn close_files(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let mut clean = true;
+            for (fh, handle) in self.files.take_files() {
+                let flushed = self.data.flush_handle(&handle.file, Unsaved::StaysAtSync).await;
+                self.data.release(handle.file.clone()).await;
+                if let Err(error) = flushed
+                    && self.data.dirty_size(handle.ino).is_none()
+                {
+                    tracing::error!(ino = handle.ino.get(), fh = fh.0, %error, "data of an open file was lost at unmount");
+                    clean = false;
+                }
+                self.files.closed(handle.ino);
             }
-            self.files.closed(handle.ino);
-        }
-        self.writer.wait_for_kept_files().await;
-        clean
+            self.writer.wait_for_kept_files().await;
+            clean
+        })
     }
 
     pub(crate) fn writable(&self) -> Result<(), ClientError> {

@@ -35,7 +35,7 @@ fn answer(call: &Call, waiting: bool) -> Said {
 }
 
 /// An open file, and nothing asked so far.
-async fn opened(meta: &Arc<FakeMeta>) -> (Arc<Vfs<FakeMeta>>, Fh) {
+async fn opened(meta: &Arc<FakeMeta>) -> (Arc<Vfs>, Fh) {
     let vfs = vfs(meta, VfsOptions::default());
     let fh = vfs.open(CX, Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
     meta.take_calls();
@@ -226,7 +226,7 @@ async fn a_request_that_nobody_answered_is_taken_back_without_a_close() {
 }
 
 /// A mount that got a delegation with its first lock, and what it has asked since.
-async fn delegated() -> (Arc<FakeMeta>, Arc<Vfs<FakeMeta>>, Fh) {
+async fn delegated() -> (Arc<FakeMeta>, Arc<Vfs>, Fh) {
     let meta = FakeMeta::new(|call| match call {
         Call::Op(WireOp::SetLock(op)) if op.delegate => {
             let range = op.range;

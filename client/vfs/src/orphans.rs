@@ -14,7 +14,7 @@ use crate::pages::PageCache;
 use crate::{Caller, KernelUse, attr_of};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::{Meta, Notice, own_creds};
 use holdfast_notes::{Found, Notes, kinds};
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::{FsErrno, pb};
@@ -46,19 +46,19 @@ pub(crate) enum Use {
 }
 
 /// The orphans of one mount, as operations see them.
-pub(crate) struct Orphans<M: MetaApi> {
-    meta: Arc<M>,
+pub(crate) struct Orphans {
+    meta: Meta,
     notes: Notes,
     inodes: Arc<Inodes>,
-    pages: Arc<PageCache<M>>,
+    pages: Arc<PageCache>,
     under_way: UnderWay,
     uses: mpsc::UnboundedSender<Use>,
     /// Until the task of `Holds` takes it.
     receiver: Mutex<Option<mpsc::UnboundedReceiver<Use>>>,
 }
 
-impl<M: MetaApi> Orphans<M> {
-    pub fn new(meta: Arc<M>, inodes: Arc<Inodes>, pages: Arc<PageCache<M>>) -> Self {
+impl Orphans {
+    pub fn new(meta: Meta, inodes: Arc<Inodes>, pages: Arc<PageCache>) -> Self {
         let (uses, receiver) = mpsc::unbounded_channel();
         let receiver = Mutex::new(Some(receiver));
         Orphans { notes: meta.notes(), meta, inodes, pages, under_way: UnderWay::default(), uses, receiver }
@@ -109,14 +109,14 @@ impl<M: MetaApi> Orphans<M> {
 }
 
 /// Decides which orphans this mount holds.
-pub(crate) struct Holds<'a, M: MetaApi> {
-    orphans: &'a Orphans<M>,
+pub(crate) struct Holds<'a> {
+    orphans: &'a Orphans,
     /// Orphans that are held because the kernel refers to them, open or not, and until when at most.
     used_by_kernel: BTreeMap<Ino, Option<Instant>>,
 }
 
-impl<'a, M: MetaApi> Holds<'a, M> {
-    pub fn new(orphans: &'a Orphans<M>) -> Self {
+impl<'a> Holds<'a> {
+    pub fn new(orphans: &'a Orphans) -> Self {
         Holds { orphans, used_by_kernel: BTreeMap::new() }
     }
 
@@ -131,7 +131,10 @@ impl<'a, M: MetaApi> Holds<'a, M> {
         self.ask_kernel_of_new(&inos).await;
         let open: HashSet<Ino> = self.orphans.inodes.hold(&inos).into_iter().collect();
         inos.retain(|ino| open.contains(ino) || self.used_by_kernel.contains_key(ino));
-        if inos.is_empty() && question.takes_news && self.orphans.meta.tell_no_orphans(question.through_index) {
+        if inos.is_empty()
+            && question.takes_news
+            && self.orphans.meta.notify(Notice::NoOrphans { through_index: question.through_index })
+        {
             return;
         }
         // The last part carries the log index, which means: no others up to here.

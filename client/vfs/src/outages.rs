@@ -3,7 +3,7 @@
 //! Invariant: such a timer ends only after both have worked for its whole time.
 
 use holdfast_data::Data;
-use holdfast_meta::MetaApi;
+use holdfast_meta::Meta;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ const SILENCE_MIN: Duration = Duration::from_millis(500);
 pub struct Outages(Arc<dyn Fn() -> Duration + Send + Sync>);
 
 impl Outages {
-    pub(crate) fn new<M: MetaApi>(meta: Arc<M>, data: Arc<Data<M>>) -> Outages {
+    pub(crate) fn new(meta: Meta, data: Arc<Data>) -> Outages {
         Outages(Arc::new(move || {
             let store = data.upload_stall().map(|wait| wait.time).unwrap_or_default();
             meta.longest_wait().max(store)

@@ -17,7 +17,7 @@ const LONG: Duration = Duration::from_millis(500);
 /// An open file whose pages the kernel has.
 struct Scene {
     meta: Arc<FakeMeta>,
-    vfs: Arc<Vfs<FakeMeta>>,
+    vfs: Arc<Vfs>,
     kernel: SlowKernel,
     fh: Fh,
     /// The data version in the cluster.
@@ -157,7 +157,7 @@ async fn the_end_of_the_session_drops_the_pages_of_an_open_file() {
     let scene = Scene::new().await;
     scene.vfs.data.flush_scope(Scope::File(INO)).await.expect("commits");
     assert!(scene.open_keeps_pages().await);
-    pushes::session_lost(&scene.vfs, SessionId::of(&*scene.meta));
+    pushes::session_lost(&scene.vfs, SessionId::of(&scene.meta.clone().into()));
     assert!(!scene.open_keeps_pages().await);
 }
 

@@ -3,10 +3,11 @@
 
 use crate::orphans::{ASK_KERNEL_EVERY, Holds};
 use crate::{Jobs, Vfs};
+use futures::future::BoxFuture;
 use holdfast_common::Ino;
 use holdfast_daemon::task;
 use holdfast_data::{Data, HasSession, SessionId};
-use holdfast_meta::MetaApi;
+use holdfast_meta::Notice;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb;
 use holdfast_proto::pb::push::Event;
@@ -25,40 +26,43 @@ pub struct Subscribers {
 }
 
 /// Serves the messages of a session until the client is closed. Returns at once if another task serves them.
-pub async fn run<M: MetaApi>(vfs: Arc<Vfs<M>>) {
-    let (Some(mut pushes), Some(mut uses)) = (vfs.meta.take_pushes(), vfs.orphans.take_uses()) else {
-        return;
-    };
-    vfs.meta.offer_jobs(match vfs.options.jobs {
-        Jobs::All if !vfs.options.read_only => pb::TakenJobs::All,
-        Jobs::OnlyDeletions if !vfs.options.read_only => pb::TakenJobs::Deletions,
-        _ => pb::TakenJobs::None,
-    });
-    // The drop of the set ends the task.
-    let mut tasks = JoinSet::new();
-    tasks.spawn(vfs.fence.clone().watch());
-    tasks.spawn(vfs.directory_locks.clone().watch(vfs.locks.clone()));
-    let mut holds = Holds::new(&vfs.orphans);
-    let mut ask_kernel = tokio::time::interval(ASK_KERNEL_EVERY);
-    ask_kernel.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        tokio::select! {
-            biased;
-            push = pushes.recv() => match push {
-                Some(push) => handle_with_waiting(&vfs, &mut holds, push, &mut pushes).await,
-                None => return,
-            },
-            () = poll_fn(|context| vfs.writer.poll_loss(context)) => {}
-            Some(noted) = uses.recv() => holds.note(noted, &mut || uses.try_recv().ok()).await,
-            _ = ask_kernel.tick(), if holds.holds_for_kernel() => holds.ask_kernel().await,
+pub fn run(vfs: Arc<Vfs>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let (Some(mut pushes), Some(mut uses)) = (vfs.meta.take_pushes(), vfs.orphans.take_uses()) else {
+            return;
+        };
+        let jobs = match vfs.options.jobs {
+            Jobs::All if !vfs.options.read_only => pb::TakenJobs::All,
+            Jobs::OnlyDeletions if !vfs.options.read_only => pb::TakenJobs::Deletions,
+            _ => pb::TakenJobs::None,
+        };
+        vfs.meta.notify(Notice::Jobs(jobs));
+        // The drop of the set ends the task.
+        let mut tasks = JoinSet::new();
+        tasks.spawn(vfs.fence.clone().watch());
+        tasks.spawn(vfs.directory_locks.clone().watch(vfs.locks.clone()));
+        let mut holds = Holds::new(&vfs.orphans);
+        let mut ask_kernel = tokio::time::interval(ASK_KERNEL_EVERY);
+        ask_kernel.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                biased;
+                push = pushes.recv() => match push {
+                    Some(push) => handle_with_waiting(&vfs, &mut holds, push, &mut pushes).await,
+                    None => return,
+                },
+                () = poll_fn(|context| vfs.writer.poll_loss(context)) => {}
+                Some(noted) = uses.recv() => holds.note(noted, &mut || uses.try_recv().ok()).await,
+                _ = ask_kernel.tick(), if holds.holds_for_kernel() => holds.ask_kernel().await,
+            }
         }
-    }
+    })
 }
 
 /// Handles a message and those that wait behind it. Many questions about orphans get one answer.
-async fn handle_with_waiting<M: MetaApi>(
-    vfs: &Arc<Vfs<M>>,
-    holds: &mut Holds<'_, M>,
+async fn handle_with_waiting(
+    vfs: &Arc<Vfs>,
+    holds: &mut Holds<'_>,
     first: pb::Push,
     pushes: &mut mpsc::UnboundedReceiver<pb::Push>,
 ) {
@@ -85,7 +89,7 @@ async fn handle_with_waiting<M: MetaApi>(
     holds.answer(question).await;
 }
 
-fn handle<M: MetaApi>(vfs: &Arc<Vfs<M>>, event: Event) {
+fn handle(vfs: &Arc<Vfs>, event: Event) {
     match event {
         // Handled by the caller, and by meta/link.
         Event::Orphaned(_) | Event::Recall(_) | Event::RecallOwned(_) => {}
@@ -95,10 +99,10 @@ fn handle<M: MetaApi>(vfs: &Arc<Vfs<M>>, event: Event) {
         Event::Reclaim(_) if vfs.options.jobs == Jobs::None => {}
         Event::Pack(_) | Event::Repack(_) if vfs.options.jobs != Jobs::All => {}
         Event::Reclaim(_) | Event::Pack(_) | Event::Repack(_) => work(&vfs.data, event),
-        Event::Deleting(slices) => vfs.meta.tell_unneeded(vfs.pages.release_slices(slices)),
+        Event::Deleting(slices) => _ = vfs.meta.notify(Notice::Unneeded(vfs.pages.release_slices(slices))),
         Event::Who(question) => {
             let vfs = vfs.clone();
-            task::spawn(async move { vfs.meta.tell_file_use(vfs.file_uses.answer(question).await) });
+            task::spawn(async move { vfs.meta.notify(Notice::FileUse(vfs.file_uses.answer(question).await)) });
         }
         Event::NewStream(_) => {
             vfs.files.followed().stream_is_new();
@@ -117,7 +121,7 @@ fn handle<M: MetaApi>(vfs: &Arc<Vfs<M>>, event: Event) {
     }
 }
 
-fn invalidate<M: MetaApi>(vfs: &Arc<Vfs<M>>, stale: &pb::Invalidate) {
+fn invalidate(vfs: &Arc<Vfs>, stale: &pb::Invalidate) {
     stale.inos.iter().for_each(|ino| vfs.inodes.changed_elsewhere(Ino::new(*ino)));
     let Some(kernel) = vfs.pages.kernel() else { return };
     stale.inos.iter().for_each(|ino| vfs.pages.drop_attr(Ino::new(*ino)));
@@ -125,7 +129,7 @@ fn invalidate<M: MetaApi>(vfs: &Arc<Vfs<M>>, stale: &pb::Invalidate) {
 }
 
 /// Works in the object store, in a task of its own, because it takes long.
-pub fn work<M: MetaApi>(data: &Arc<Data<M>>, event: Event) {
+pub fn work(data: &Arc<Data>, event: Event) {
     let data = data.clone();
     task::spawn(async move {
         let (done, result) = match event {
@@ -142,7 +146,7 @@ pub fn work<M: MetaApi>(data: &Arc<Data<M>>, event: Event) {
 }
 
 /// The kernel drops its pages: this client may have missed changes of others.
-pub(crate) fn session_lost<M: MetaApi>(vfs: &Arc<Vfs<M>>, session: SessionId) {
+pub(crate) fn session_lost(vfs: &Arc<Vfs>, session: SessionId) {
     tracing::warn!(session = session.get(), "the session was lost: unsaved data is kept unless others overwrite it");
     vfs.data.session_lost();
     vfs.fence.reclaim_in_background(session);

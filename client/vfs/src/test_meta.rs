@@ -3,14 +3,17 @@
 
 use crate::base::Base;
 use crate::{Access, FileHandle, KernelCache, KernelUse, LastByte, Owners, RequestContext, Vfs, VfsOptions};
+use async_trait::async_trait;
 use holdfast_blocks::object::refusing;
 use holdfast_common::error::ClientError;
 use holdfast_common::{HasIno, Ino};
 use holdfast_data::{Data, DataConfig, testing};
-use holdfast_meta::{Answer, MetaApi, MutationContext};
+use holdfast_meta::requests::clock::ClusterClock;
+use holdfast_meta::{Answer, Deadline, Leasing, MetaApi, MutationContext, Notice, Reply, WorkingAhead};
+use holdfast_notes::Notes;
+use holdfast_proto::pb;
 use holdfast_proto::pb::mutation::Op as WireOp;
 use holdfast_proto::pb::query::Ask as WireAsk;
-use holdfast_proto::{Ask, Op, pb};
 use parking_lot::Mutex;
 use prost::Message;
 use std::sync::Arc;
@@ -71,31 +74,45 @@ impl FakeMeta {
         self.calls.lock().len()
     }
 
-    async fn call<R: Message + Default>(&self, call: Call) -> Result<Answer<R>, ClientError> {
+    async fn call(&self, call: Call) -> Result<Answer<Reply>, ClientError> {
         // Other tasks run before a real answer comes.
         tokio::task::yield_now().await;
         self.calls.lock().push(call.clone());
-        let reply = R::decode(&(self.answer)(&call)?[..]).expect("the script's reply fits the call");
+        let reply = (self.answer)(&call)?;
         if matches!(call, Call::Op(WireOp::CommitWrite(_))) {
             drop(self.late_commits.lock().await);
         }
-        Ok(Answer { reply, log_index: 1 })
+        Ok(Answer::encoded(reply, 1))
     }
 }
 
+#[async_trait]
 impl MetaApi for FakeMeta {
-    async fn mutate_in<O: Op>(
+    async fn send_mutation(
         &self,
         cx: MutationContext<'_>,
-        _creds: &pb::Creds,
-        op: O,
-    ) -> Result<Answer<O::Reply>, ClientError> {
+        _: &pb::Creds,
+        op: pb::mutation::Op,
+        _: Deadline,
+    ) -> Result<Answer<Reply>, ClientError> {
         cx.check_session(self.session())?;
-        self.call(Call::Op(op.into_wire())).await
+        self.call(Call::Op(op)).await
     }
 
-    async fn query<Q: Ask>(&self, _creds: &pb::Creds, ask: Q) -> Result<Answer<Q::Reply>, ClientError> {
-        self.call(Call::Ask(ask.into_wire())).await
+    async fn send_query(&self, _: &pb::Creds, ask: pb::query::Ask) -> Result<Answer<Reply>, ClientError> {
+        self.call(Call::Ask(ask)).await
+    }
+
+    fn notify(&self, _: Notice) -> bool {
+        false
+    }
+
+    fn take_pushes(&self) -> Option<mpsc::UnboundedReceiver<pb::Push>> {
+        self.pushes.lock().take()
+    }
+
+    async fn overdue(&self) -> ClientError {
+        std::future::pending().await
     }
 
     async fn outcomes_known(&self) -> Result<(), ClientError> {
@@ -106,12 +123,56 @@ impl MetaApi for FakeMeta {
         *self.longest_wait.lock()
     }
 
+    fn trouble(&self) -> String {
+        String::new()
+    }
+
+    fn has_stopped(&self) -> bool {
+        false
+    }
+
+    fn is_frozen(&self) -> bool {
+        false
+    }
+
     fn session(&self) -> u64 {
         self.session.load(Ordering::Relaxed)
     }
 
-    fn take_pushes(&self) -> Option<mpsc::UnboundedReceiver<pb::Push>> {
-        self.pushes.lock().take()
+    fn level(&self) -> u32 {
+        holdfast_proto::version::levels().newest
+    }
+
+    fn time_at(&self, moment: std::time::Instant) -> pb::TimeSpec {
+        ClusterClock::default().at(moment)
+    }
+
+    fn notes(&self) -> Notes {
+        Notes::default()
+    }
+
+    fn leasing(&self) -> Option<&dyn Leasing> {
+        None
+    }
+
+    fn working_ahead(&self) -> Option<&dyn WorkingAhead> {
+        Some(self)
+    }
+}
+
+/// It answers nothing ahead. A test can still report a loss.
+#[async_trait]
+impl WorkingAhead for FakeMeta {
+    fn owns(&self, _: u64) -> bool {
+        false
+    }
+
+    async fn barrier(&self) -> Result<(), ClientError> {
+        Ok(())
+    }
+
+    fn losses(&self) -> u64 {
+        0
     }
 
     fn take_losses(&self) -> Option<mpsc::UnboundedReceiver<Vec<u64>>> {
@@ -156,22 +217,22 @@ pub fn file_attr(ino: Ino, size: u64, data_version: u64) -> pb::Attr {
 }
 
 /// Has a store that no test of vfs writes to: written data is committed inline.
-fn data(meta: &Arc<FakeMeta>) -> Arc<Data<FakeMeta>> {
+fn data(meta: &Arc<FakeMeta>) -> Arc<Data> {
     let store = refusing("the tests of vfs have no store".to_owned());
-    testing::data(meta.clone(), store, DataConfig { inline_max: 4096, ..DataConfig::default() })
+    testing::data(meta.clone().into(), store, DataConfig { inline_max: 4096, ..DataConfig::default() })
 }
 
-pub fn vfs(meta: &Arc<FakeMeta>, options: VfsOptions) -> Arc<Vfs<FakeMeta>> {
-    Vfs::new(meta.clone(), data(meta), options)
+pub fn vfs(meta: &Arc<FakeMeta>, options: VfsOptions) -> Arc<Vfs> {
+    Vfs::new(meta.clone().into(), data(meta), options)
 }
 
 /// For the tests of a single part.
-pub(crate) fn base(meta: &Arc<FakeMeta>, options: VfsOptions) -> Base<FakeMeta> {
-    Base::new(meta.clone(), data(meta), options)
+pub(crate) fn base(meta: &Arc<FakeMeta>, options: VfsOptions) -> Base {
+    Base::new(meta.clone().into(), data(meta), options)
 }
 
 /// The handle of a file that is opened with these flags of open(2).
-pub(crate) fn handle(base: &Base<FakeMeta>, attr: &pb::Attr, flags: i32) -> FileHandle {
+pub(crate) fn handle(base: &Base, attr: &pb::Attr, flags: i32) -> FileHandle {
     base.inodes.opening(attr.ino());
     FileHandle::new(base.data.open(attr), Owners::of(attr), Access::of_flags(flags), false, true)
 }

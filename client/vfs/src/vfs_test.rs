@@ -52,7 +52,7 @@ fn entries(cookies: &[u64]) -> Vec<DirEntry> {
 }
 
 /// Lists as a kernel does whose buffer takes `room` entries.
-async fn list(vfs: &Vfs<FakeMeta>, fh: Fh, mut offset: u64, room: usize) -> Vec<String> {
+async fn list(vfs: &Vfs, fh: Fh, mut offset: u64, room: usize) -> Vec<String> {
     let mut names = Vec::new();
     loop {
         let (from, mut taken) = (offset, 0);
@@ -237,7 +237,7 @@ async fn an_orphan_question_waits_for_creates_under_way() {
     let vfs = vfs(&meta, VfsOptions::default());
     let pushes = tokio::spawn(pushes::run(vfs.clone()));
     let question = pb::OrphanQuestion { through_index: 5, inos: vec![9], takes_news: true, inos_end: 0 };
-    let create = vfs.create(CX, Caller::ROOT, Ino::ROOT, Bytes::from_static(b"f"), 0o644.into(), libc::O_RDWR);
+    let create = vfs.create(CX, Caller::ROOT.into(), Ino::ROOT, Bytes::from_static(b"f"), 0o644.into(), libc::O_RDWR);
     let question = pb::Push { event: Some(pb::push::Event::Orphaned(question)) };
     // The question arrives while the reply of the create, which made inode 9, is on its way.
     let (created, ()) = tokio::join!(create, async { meta.push.send(question).expect("pushes") });
@@ -279,8 +279,8 @@ async fn a_read_only_mount_asks_nobody_before_it_refuses() {
     let place = || NameInDir { parent: Ino::ROOT, name: name() };
     let refused = Err(ClientError::Refused(FsErrno::ROFs));
     assert_eq!(vfs.mkdir(CX, root, Ino::ROOT, name(), 0.into()).await.map(drop), refused);
-    assert_eq!(vfs.create(CX, root, Ino::ROOT, name(), 0.into(), 0).await.map(drop), refused);
-    assert_eq!(vfs.mknod(CX, root, Ino::ROOT, name(), 0.into(), 0).await.map(drop), refused);
+    assert_eq!(vfs.create(CX, root.into(), Ino::ROOT, name(), 0.into(), 0).await.map(drop), refused);
+    assert_eq!(vfs.mknod(CX, root.into(), Ino::ROOT, name(), 0.into(), 0).await.map(drop), refused);
     assert_eq!(vfs.symlink(CX, root, Ino::ROOT, name(), name()).await.map(drop), refused);
     assert_eq!(vfs.link(CX, root, Ino::ROOT, Ino::ROOT, name()).await.map(drop), refused);
     assert_eq!(vfs.unlink(CX, root, NameInDir { parent: Ino::ROOT, name: name() }, None).await, refused);
@@ -298,7 +298,7 @@ async fn bounds_are_checked_before_anybody_is_asked() {
     let (root, long) = (Caller::ROOT, || Bytes::from(vec![b'n'; 256]));
     let too_long = Err(ClientError::Refused(FsErrno::NameTooLong));
     assert_eq!(vfs.lookup(root, Ino::ROOT, long()).await.map(drop), too_long);
-    assert_eq!(vfs.create(CX, root, Ino::ROOT, long(), 0.into(), 0).await.map(drop), too_long);
+    assert_eq!(vfs.create(CX, root.into(), Ino::ROOT, long(), 0.into(), 0).await.map(drop), too_long);
     assert_eq!(
         vfs.symlink(CX, root, Ino::ROOT, Bytes::from_static(b"l"), Bytes::from(vec![b't'; 4096])).await.map(drop),
         too_long
@@ -319,11 +319,14 @@ async fn a_create_that_found_a_file_checks_what_the_kernel_could_not() {
     let meta = FakeMeta::new(move |_| say(&existing));
     let vfs = vfs(&meta, VfsOptions::default());
     let stranger = Caller { uid: 6, gid: 6, ..Caller::ROOT };
-    let refused = vfs.create(CX, stranger, Ino::ROOT, Bytes::from_static(b"f"), 0o644.into(), libc::O_WRONLY).await;
+    let refused =
+        vfs.create(CX, stranger.into(), Ino::ROOT, Bytes::from_static(b"f"), 0o644.into(), libc::O_WRONLY).await;
     assert_eq!(refused.map(drop), Err(FsErrno::Access.into()));
     assert!(!vfs.inodes.is_open(INO), "a refused open is not counted");
     let owner = Caller { uid: 5, gid: 5, ..Caller::ROOT };
-    assert!(vfs.create(CX, owner, Ino::ROOT, Bytes::from_static(b"f"), 0o644.into(), libc::O_WRONLY).await.is_ok());
+    assert!(
+        vfs.create(CX, owner.into(), Ino::ROOT, Bytes::from_static(b"f"), 0o644.into(), libc::O_WRONLY).await.is_ok()
+    );
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 
 use holdfast_blocks::codec::key::KeyError;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::counted::counted;
 use holdfast_daemon::units::show_size;
 use holdfast_proto::FsErrno as Errno;
 use std::path::PathBuf;
@@ -115,9 +116,8 @@ impl fmt::Display for Unsaved {
         let dirs = self.stage.iter().map(|dir| dir.to_string_lossy()).collect::<Vec<_>>().join(", ");
         let unsent = format!("{count} operations are lost, because the cluster or the object store did not take them");
         let staged = format!("{size} are still staged in {dirs}");
-        let files = if self.discarded_files == 1 { "file" } else { "files" };
-        let discarded =
-            format!("{} written to {} {files} are lost", show_size(self.discarded_bytes), self.discarded_files);
+        let files = counted(self.discarded_files, "file", "files");
+        let discarded = format!("{} written to {files} are lost", show_size(self.discarded_bytes));
         let problems = [
             (self.lost_file_data, "data of open files is lost"),
             (self.discarded_files > 0, &discarded),

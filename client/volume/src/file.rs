@@ -207,7 +207,7 @@ impl Volume {
                 let mode =
                     AskedMode { mode: options.mode.unwrap_or(0o666), umask: options.mode.map_or(self.umask(), |_| 0) };
                 return match vfs
-                    .create(RequestContext::NONE, caller, at.parent, at.name, mode, flags)
+                    .create(RequestContext::NONE, caller.into(), at.parent, at.name, mode, flags)
                     .await
                     .map_err(Error::from)
                 {

@@ -4,7 +4,6 @@ use crate::layers::Layers;
 use crate::{Error, Options, Result};
 use futures::FutureExt;
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_vfs::{Caller, Vfs};
 use std::fmt;
 use std::sync::Arc;
@@ -145,7 +144,7 @@ impl Volume {
     }
 
     /// For calls that have begun before `close`.
-    pub(crate) fn vfs(&self) -> &Vfs<MetaClient> {
+    pub(crate) fn vfs(&self) -> &Vfs {
         &self.0.layers.vfs
     }
 
@@ -167,7 +166,7 @@ impl Volume {
     }
 
     /// Both, for a new call.
-    pub(crate) fn parts(&self) -> Result<(&Vfs<MetaClient>, Caller)> {
+    pub(crate) fn parts(&self) -> Result<(&Vfs, Caller)> {
         self.check_process()?;
         let is_open = self.0.is_closed.try_read().is_ok_and(|is_closed| !*is_closed);
         is_open.then(|| (self.vfs(), self.caller())).ok_or(Error::Closed)

@@ -4,7 +4,6 @@ use crate::file::publish;
 use crate::metadata::time;
 use crate::{Errno, Error, FileType, Result, Volume, paths};
 use bytes::Bytes;
-use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use holdfast_vfs::path;
 use std::ffi::OsString;

@@ -13,7 +13,7 @@ use crate::nemesis::store::Store;
 use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::url::MetaUrl;
-use holdfast_meta::{Answer, MetaApi, MetaClient};
+use holdfast_meta::{Answer, MetaClient};
 use holdfast_proto::{Ask, FsErrno, Op, pb};
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::files::object_count;

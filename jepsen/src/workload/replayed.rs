@@ -5,7 +5,7 @@ use super::Scene;
 use crate::run::recorder::Done;
 use crate::run::world::ending;
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, MetaClient};
+use holdfast_meta::MetaClient;
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, ChangeKind};
 use serde_json::Value;

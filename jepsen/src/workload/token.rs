@@ -3,7 +3,7 @@
 use super::{Scene, Workload, about, places_count};
 use crate::run::recorder::Done;
 use crate::run::world::{Mounted, World, dir, dir_in, ending_of_call, mutate, rename_apart};
-use holdfast_meta::{MetaApi, MetaClient};
+use holdfast_meta::MetaClient;
 use holdfast_proto::pb;
 use rand::RngExt;
 use rand::rngs::StdRng;

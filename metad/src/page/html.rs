@@ -1,6 +1,7 @@
 //! Pure: the facts as HTML, without scripts. Every value passes `text`, which escapes it.
 
 use crate::rpc::clients::activity::SLOW;
+use holdfast_daemon::counted::counted;
 use holdfast_daemon::findings::Severity;
 use holdfast_daemon::units::show_size;
 use serde_json::Value;
@@ -88,8 +89,7 @@ pub fn page(facts: &Value) -> String {
     let state = match failures.len() {
         0 if !gaps.is_empty() => "not fully checked".to_owned(),
         0 => "healthy".to_owned(),
-        1 => "1 problem".to_owned(),
-        count => format!("{count} problems"),
+        count => counted(count, "problem", "problems"),
     };
     let leader = match &facts["leader"] {
         Value::Null => "No node leads.".to_owned(),

@@ -234,7 +234,7 @@ fn the_lookups_of_a_walk_grow_with_the_number_of_entries() {
     }
     fs::write(format!("/proc/self/fd/{}/file", dir.as_raw_fd()), vec![7; 100 << 10]).expect("writes");
     drop(dir);
-    for (command, result) in [("summary", "100.0 KiB"), ("compact", "of 1 files"), ("warmup", "1 files")] {
+    for (command, result) in [("summary", "100.0 KiB"), ("compact", "of 1 file "), ("warmup", "1 file:")] {
         let before = mount.request_count("lookup");
         let said = holdfast(&[command, &mount.dir.to_string_lossy()], 0).ok(command).stdout;
         let lookups = mount.request_count("lookup") - before;

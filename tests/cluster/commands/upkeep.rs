@@ -173,9 +173,9 @@ fn fsck_names_the_files_of_archived_objects() {
     let (scene, proxy) = behind_a_proxy(&[]);
     sh(&scene, "echo cold >$A/small; echo still warm >$A/large");
     proxy.set_foreign(&[Foreign::ListedAsArchived("_0_5")]);
-    sh(&scene, "works holdfast fsck; says '1 objects have the storage class of an archive'");
+    sh(&scene, "works holdfast fsck; says '1 object has the storage class of an archive'");
     proxy.inject("GET", "_0_5", Fault::Says(403, "<Error><Code>InvalidObjectState</Code></Error>"), u32::MAX);
-    sh(&scene, "for how in '' --deep; do fails 1 holdfast fsck $how; says '(/small)'; says '1 objects missing'; done");
+    sh(&scene, "for how in '' --deep; do fails 1 holdfast fsck $how; says '(/small)'; says '1 object missing'; done");
     proxy.set_foreign(&[]);
     proxy.inject("GET", "_0_11", Fault::Says(409, "<Error><Code>BlobArchived</Code></Error>"), u32::MAX);
     sh(&scene, "fails 1 holdfast fsck; says 'it is archived'; says '2 objects missing'");

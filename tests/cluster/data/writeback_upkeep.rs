@@ -59,8 +59,8 @@ fn a_file_stays_readable_after_its_mount_has_compacted_it() {
     let said = process::run(compact).refused(1, "missing").stdout;
     wait_for("the old object to go", || (!old.exists()).then_some(()));
     assert!(read_directly(&writer.path("d/f")) == bytes);
-    assert!(said.contains("1 of 1 files"), "it has as many slices as before, and yet it was rewritten: {said}");
-    assert!(run("compact", &writer.path("d/f")).contains("0 of 1 files"));
+    assert!(said.contains("1 of 1 file "), "it has as many slices as before, and yet it was rewritten: {said}");
+    assert!(run("compact", &writer.path("d/f")).contains("0 of 1 file "));
 }
 
 #[test]

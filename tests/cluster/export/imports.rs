@@ -35,6 +35,6 @@ fn a_volume_that_has_moved_deletes_its_objects_or_names_them() {
         works holdfast export ${HOLDFAST_META%/*}/beside / $TO --dry-run; says 'kept "goes": another export'
         holdfast dump --output dump; holdfast destroy --confirm vol --keep-objects
         holdfast load dump --storage file --bucket $BUCKET --no-sync --yes
-        fails 1 holdfast export / $TO; says 'skipped "old": it is not deleted'; says '1 unchanged, 1 objects deleted'
+        fails 1 holdfast export / $TO; says 'skipped "old": it is not deleted'; says '1 unchanged, 1 object deleted'
         rm out/old; holdfast export / $TO; [ "$(ls out)" = stays ]"#);
 }

@@ -37,7 +37,7 @@ fn what_cannot_be_an_object_is_listed_with_its_reason() {
     let ended = process::run(config.export_command(&scene.meta, "/tree", &[]));
     assert_eq!((ended.code, ended.stderr.lines().count()), (Some(1), 8), "{ended:#?}");
     assert!(ended.stderr.contains(r#"skipped "\xfe/": its name is not UTF-8"#) && !ended.stderr.contains('\x1b'));
-    assert_eq!(ended.stdout, "1 files written (0 B), 2 empty directories, 8 skipped\n");
+    assert_eq!(ended.stdout, "1 file written (0 B), 2 empty directories, 8 skipped\n");
 }
 
 #[test]

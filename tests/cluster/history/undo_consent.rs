@@ -22,7 +22,7 @@ fn a_person_is_told_what_will_happen_and_is_asked() {
         mkdir $A/d; echo 1 | tee $A/d/{changed,gone}; save; echo 2 | tee $A/d/{changed,new,newer}; rm $A/d/gone
         holdfast backup
         if answer n true "holdfast undo $A/d --at $AT"; then exit 1; fi
-        says '1 files and directories come back, 1 change and 2 go'; [ -e $A/d/new ]
+        says '1 file or directory comes back, 1 change and 2 go'; [ -e $A/d/new ]
         answer y true "holdfast undo $A/d --at $AT"; [ "$(ls $A/d | xargs)" = 'changed gone' ]
     "#;
     run(&scene(""), script);

@@ -115,6 +115,6 @@ fn a_snapshot_of_root_takes_nothing_from_a_users_quota() {
     cluster.holdfast(&["restore", &meta, "--as", "copy"]).ok("restore");
     for meta in [meta, cluster.meta("copy")] {
         let used = cluster.holdfast(&["quota", "get", &meta, "--uid", "4711"]).ok("get").stdout;
-        assert!(used.contains("10.0 MiB of 10.0 MiB, 1 files"), "{used}");
+        assert!(used.contains("10.0 MiB of 10.0 MiB, 1 file or"), "{used}");
     }
 }

@@ -15,7 +15,7 @@ fn an_import_fails_where_no_read_works_and_not_where_one_does() {
         fails 1 holdfast import /data $FROM; says 'skipped denied10: it cannot be read'; cmp {$OBJECTS,$A/data}/good
         works holdfast fsck --deep");
     proxy.inject("GET", "/good", Fault::DENIED, u32::MAX);
-    scene.sh("works holdfast fsck; fails 1 holdfast fsck --deep; says '1 objects missing or damaged'");
+    scene.sh("works holdfast fsck; fails 1 holdfast fsck --deep; says '1 object missing or damaged'");
 }
 
 #[test]
@@ -25,7 +25,7 @@ fn archived_objects_are_named_and_all_others_are_imported_and_copied() {
     proxy.set_foreign(&[Foreign::Archives]);
     scene.sh(r#"
         echo rows >$OBJECTS/thawed
-        fails 1 holdfast import /data $FROM; says '1 new'; says '20 skipped'; says '1 objects are restored'
+        fails 1 holdfast import /data $FROM; says '1 new'; says '20 skipped'; says '1 object is restored'
         fails 1 holdfast fsck; says 'cold7: it is archived'; says '20 objects missing'
         fails 1 holdfast import / --copy; says '51 B were not copied'
         mv $OBJECTS/{warm*,thawed} .; for name in warm* thawed; do cmp $name $A/data/$name; done"#);

@@ -70,7 +70,7 @@ fn a_part_deletes_nothing(others: &str, is_released: bool) {
     let mount = Mount::start(&cluster.meta("part"));
     shell(&mount.dir, "head -c 1M /dev/urandom >left");
     mount.umount_when_idle();
-    assert!(destroy(&cluster, "part", &[]).contains("objects stay"));
+    assert!(destroy(&cluster, "part", &[]).contains("other files may need"));
     assert_eq!(blocks(&bucket), before);
     assert!(files_below(&bucket).iter().all(|file| !file.to_string_lossy().contains("/loads/")));
 }

@@ -1,9 +1,9 @@
 //! A node that cannot decode a record of its state stops, and gives no answer from it.
 
 use bytes::Bytes;
+use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::url::MetaUrl;
-use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::pb;
 use holdfast_rules::store::keys;
 use holdfast_tests::cluster::{Cluster, Shape};

@@ -1,9 +1,9 @@
 //! A log entry that no node can apply stops every node, again at each start, until the operator makes them skip it.
 
 use bytes::Bytes;
+use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::url::MetaUrl;
-use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::{ROOT_INO, pb};
 use holdfast_rules::store::keys;
 use holdfast_tests::cluster::Cluster;

@@ -3,7 +3,7 @@
 use crate::caches::disk_cache::bytes;
 use holdfast_meta::config::{MetaConfig, ReadFrom};
 use holdfast_meta::url::MetaUrl;
-use holdfast_meta::{MetaApi, MetaClient};
+use holdfast_meta::{MetaApi, MetaClient, Notice};
 use holdfast_proto::pb;
 use holdfast_tests::admin::{http_get, runtime};
 use holdfast_tests::cluster::{Cluster, Shape};
@@ -74,7 +74,7 @@ fn a_job_moves_on_from_a_client_that_makes_no_progress() {
     // This client offers to do the jobs, and drops them.
     let idler = crowd::with_client(&meta, |client| async { client });
     let mut pushes = idler.take_pushes().expect("pushes");
-    idler.offer_jobs(pb::TakenJobs::All);
+    idler.notify(Notice::Jobs(pb::TakenJobs::All));
     wait_for("the job", || matches!(pushes.try_recv().ok()?.event, Some(pb::push::Event::Reclaim(_))).then_some(()));
     let _worker = open(&meta, |options| options);
     wait_for_objects(&cluster, "jobs", 0);

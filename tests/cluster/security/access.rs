@@ -4,9 +4,9 @@
 use crate::security::tls::{holdfast, leader, start};
 use holdfast_common::error::ClientError;
 use holdfast_flags::tls::TlsFlags;
+use holdfast_meta::MetaClient;
 use holdfast_meta::config::{MetaConfig, TlsConfig};
 use holdfast_meta::url::MetaUrl;
-use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::{FsErrno, ROOT_INO, pb};
 use holdfast_rules::store::node_record::StoreId;
 use holdfast_tests::admin;

@@ -150,6 +150,11 @@ fn who_refuses_whose_certificate_is_said_with_the_reason() {
     // This case comes first, because a node logs one refusal in ten seconds.
     let unknown = with(foreign(), 0, own());
     status(unknown, &meta, 0).refused(1, "refuses the certificate of this client: another authority");
+    for command in [&["status", meta.as_str()][..], &["access", "list", &meta]] {
+        let mut refused = process::command("holdfast");
+        refused.args(command).envs(foreign());
+        process::run(refused).refused(1, "TLS fails with every metadata node");
+    }
     status(foreign(), &meta, 0).refused(1, "shows a certificate that this client refuses: another authority");
     status(own(), &meta, 200).refused(1, "this client refuses: it expired on 20");
     status(own(), &meta, -20).refused(1, "this client refuses: it is valid from 20");

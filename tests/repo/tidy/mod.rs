@@ -286,8 +286,8 @@ fn no_part_of_the_filesystem_knows_the_whole() {
 #[test]
 fn the_owners_of_unsaved_data_have_no_public_field() {
     let owners = [
-        ("client/vfs/src/lib.rs", "struct Vfs<"),
-        ("client/data/src/lib.rs", "struct Data<"),
+        ("client/vfs/src/lib.rs", "struct Vfs "),
+        ("client/data/src/lib.rs", "struct Data "),
         ("client/data/src/file_state/mod.rs", "struct FileState "),
     ];
     let mut complaints = Vec::new();
@@ -299,6 +299,23 @@ fn the_owners_of_unsaved_data_have_no_public_field() {
         assert!(!fields.is_empty(), "{path} has no {head}");
         let public = fields.iter().filter(|(_, line)| line.trim_start().starts_with("pub"));
         complaints.extend(public.map(|(number, _)| format!("{path}:{number}: offer a method in place of this field")));
+    }
+    report(&complaints);
+}
+
+/// Each crate that names a generic type compiles it again.
+#[test]
+fn no_code_is_generic_over_the_cluster() {
+    let mut complaints = Vec::new();
+    for source in sources().iter().filter(|source| !source.is_test()) {
+        if !source.path.starts_with("client/") && !source.path.starts_with("gateway/") {
+            continue;
+        }
+        let is_conversion = |line: &str| line.contains("for Meta {");
+        let is_generic = |line: &str| line.contains(": MetaApi") || line.contains(": &impl MetaApi");
+        for (number, _) in source.code().filter(|(_, line)| is_generic(line) && !is_conversion(line)) {
+            complaints.push(format!("{}:{number}: take a `Meta` in place of this type parameter", source.path));
+        }
     }
     report(&complaints);
 }

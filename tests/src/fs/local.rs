@@ -2,30 +2,33 @@
 //! the client's data path and objects in memory it is a whole filesystem, fast enough for many seeds of the model test.
 
 use super::ops_fs::OpsFs;
+use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_blocks::object::{MemoryStore, Store};
 use holdfast_common::error::ClientError;
 use holdfast_data::{DataConfig, testing};
-use holdfast_meta::{Answer, MetaApi, MutationContext};
+use holdfast_meta::requests::clock::ClusterClock;
+use holdfast_meta::{Answer, Deadline, Leasing, MetaApi, MutationContext, Notice, Reply, WorkingAhead};
+use holdfast_notes::Notes;
 use holdfast_proto::version::levels;
-use holdfast_proto::{Ask, Op, pb, session_key};
+use holdfast_proto::{Op, pb, session_key};
 use holdfast_rules::apply::{self, Verdict};
 use holdfast_rules::store::KvCommit;
 use holdfast_rules::store::mem_store::MemStore;
 use parking_lot::Mutex;
-use prost::Message;
 use std::sync::Arc;
+use std::time::Duration;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::sync::mpsc;
 
 /// An empty volume on the bare state machine.
-pub fn fresh_fs() -> OpsFs<LocalMeta> {
+pub fn fresh_fs() -> OpsFs {
     let meta = Arc::new(LocalMeta::new());
     let config = DataConfig { cache_bytes_max: 64 << 20, ..DataConfig::default() };
     // The data path spawns its tasks on the runtime that makes it.
     let _inside = crate::admin::runtime().enter();
-    let data = testing::data(meta.clone(), Store::without_retries(Arc::new(MemoryStore::default())), config);
-    OpsFs::new(meta, data)
+    let data = testing::data(meta.clone().into(), Store::without_retries(Arc::new(MemoryStore::default())), config);
+    OpsFs::new(meta.into(), data)
 }
 
 /// One session on one volume.
@@ -64,16 +67,13 @@ impl State {
     fn unsessioned<O: Op>(&mut self, op: O) -> O::Reply {
         let mutation =
             pb::Mutation { op: Some(op.into_wire()), creds: Some(pb::Creds::default()), ..Default::default() };
-        reply::<O::Reply>(self.apply(mutation)).expect("set-up of the local volume").reply
+        reply(self.apply(mutation)).and_then(Answer::decode).expect("set-up of the local volume").reply
     }
 }
 
-fn reply<R: Message + Default>((verdict, log_index): (Verdict, u64)) -> Result<Answer<R>, ClientError> {
+fn reply((verdict, log_index): (Verdict, u64)) -> Result<Answer<Reply>, ClientError> {
     match verdict {
-        Verdict::Reply(bytes) => {
-            let reply = R::decode(bytes).map_err(|error| ClientError::Protocol(error.to_string()))?;
-            Ok(Answer { reply, log_index })
-        }
+        Verdict::Reply(bytes) => Ok(Answer::encoded(bytes, log_index)),
         Verdict::Refused(errno) => Err(ClientError::Refused(errno)),
         Verdict::Failed(code) => Err(ClientError::Protocol(code.as_str_name().to_string())),
     }
@@ -110,13 +110,15 @@ impl LocalMeta {
     }
 }
 
+#[async_trait]
 impl MetaApi for LocalMeta {
-    async fn mutate_in<O: Op>(
+    async fn send_mutation(
         &self,
-        _cx: MutationContext<'_>,
+        _: MutationContext<'_>,
         creds: &pb::Creds,
-        op: O,
-    ) -> Result<Answer<O::Reply>, ClientError> {
+        op: pb::mutation::Op,
+        _: Deadline,
+    ) -> Result<Answer<Reply>, ClientError> {
         let mut state = self.state.lock();
         state.seq += 1;
         let (session, seq) = (self.session, state.seq);
@@ -130,28 +132,71 @@ impl MetaApi for LocalMeta {
             key,
             fingerprint: 0,
             lacks_blocks: false,
-            op: Some(op.into_wire()),
+            op: Some(op),
         }))
     }
 
-    async fn query<Q: Ask>(&self, creds: &pb::Creds, ask: Q) -> Result<Answer<Q::Reply>, ClientError> {
+    async fn send_query(&self, creds: &pb::Creds, ask: pb::query::Ask) -> Result<Answer<Reply>, ClientError> {
         let state = self.state.lock();
         let (session, key) = (self.session, session_key::stored(&UUID, ""));
-        let query =
-            pb::Query { session, key, creds: Some(creds.clone()), ask: Some(ask.into_wire()), ..Default::default() };
+        let query = pb::Query { session, key, creds: Some(creds.clone()), ask: Some(ask), ..Default::default() };
         let verdict = state.store.view(|view| holdfast_rules::query::answer(view, &query)).expect("query");
         reply((verdict, state.log_index))
+    }
+
+    fn notify(&self, _: Notice) -> bool {
+        false
+    }
+
+    fn take_pushes(&self) -> Option<mpsc::UnboundedReceiver<pb::Push>> {
+        None
+    }
+
+    async fn overdue(&self) -> ClientError {
+        std::future::pending().await
     }
 
     async fn outcomes_known(&self) -> Result<(), ClientError> {
         Ok(())
     }
 
+    fn longest_wait(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    fn trouble(&self) -> String {
+        String::new()
+    }
+
+    fn has_stopped(&self) -> bool {
+        false
+    }
+
+    fn is_frozen(&self) -> bool {
+        false
+    }
+
     fn session(&self) -> u64 {
         self.session
     }
 
-    fn take_pushes(&self) -> Option<mpsc::UnboundedReceiver<pb::Push>> {
+    fn level(&self) -> u32 {
+        holdfast_proto::version::levels().newest
+    }
+
+    fn time_at(&self, moment: std::time::Instant) -> pb::TimeSpec {
+        ClusterClock::default().at(moment)
+    }
+
+    fn notes(&self) -> Notes {
+        Notes::default()
+    }
+
+    fn leasing(&self) -> Option<&dyn Leasing> {
+        None
+    }
+
+    fn working_ahead(&self) -> Option<&dyn WorkingAhead> {
         None
     }
 }

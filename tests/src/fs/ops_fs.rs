@@ -7,16 +7,16 @@ use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_data::testing::FileCalls;
 use holdfast_data::{Data, WrittenBy};
-use holdfast_meta::MetaApi;
+use holdfast_meta::Meta;
 use holdfast_proto::{Ask, Op, ROOT_INO, pb};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// One volume's tree.
-pub struct OpsFs<M: MetaApi> {
-    meta: Arc<M>,
-    data: Arc<Data<M>>,
+pub struct OpsFs {
+    meta: Meta,
+    data: Arc<Data>,
     user: User,
     /// The inode that each lock owner has locked.
     locked: RefCell<BTreeMap<u64, u64>>,
@@ -71,8 +71,8 @@ fn time_arg(time: SetTime) -> Option<pb::SetTime> {
     }
 }
 
-impl<M: MetaApi> OpsFs<M> {
-    pub fn new(meta: Arc<M>, data: Arc<Data<M>>) -> OpsFs<M> {
+impl OpsFs {
+    pub fn new(meta: Meta, data: Arc<Data>) -> OpsFs {
         OpsFs { meta, data, user: User::root(), locked: RefCell::default() }
     }
 
@@ -145,7 +145,7 @@ fn directory(attr: &pb::Attr) -> Result<u64> {
     }
 }
 
-impl<M: MetaApi> Fs for OpsFs<M> {
+impl Fs for OpsFs {
     fn by(&self, user: &User) -> Box<dyn Fs + '_> {
         Box::new(OpsFs {
             meta: self.meta.clone(),

@@ -17,6 +17,7 @@ use holdfast_blocks::object::{spelling, tuning};
 use holdfast_blocks::replica::{named, settings_in};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
+use holdfast_daemon::counted::counted;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::check_admin;
@@ -243,7 +244,8 @@ pub async fn wait(meta: &MetaClient, volume: &str, name: &str, operator: &dyn Op
             (true, 0) => return Ok(()),
             (true, count) => {
                 return Err(ClientError::Failed(format!(
-                    "replica {name} lacks {count} blocks that were never uploaded: `holdfast fsck` names the files"
+                    "replica {name} lacks {} never uploaded: `holdfast fsck` names the files",
+                    counted(count, "block that was", "blocks that were")
                 )));
             }
         }

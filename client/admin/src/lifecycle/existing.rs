@@ -9,7 +9,7 @@ use holdfast_blocks::codec::key::KeyFile;
 use holdfast_blocks::object::{MACHINE, spelling};
 use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
-use holdfast_meta::{MetaApi, MetaClient, own_creds};
+use holdfast_meta::{MetaClient, own_creds};
 use holdfast_proto::{ROOT_INO, pb};
 
 /// The settings of the volume. None: there is none of this name, or it differs. Credentials are not compared.

@@ -15,7 +15,7 @@ use holdfast_daemon::key_ring::KeyRing;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_meta::client::explain_volume;
 use holdfast_meta::config::MetaConfig;
-use holdfast_meta::{MetaApi, MetaClient, own_creds};
+use holdfast_meta::{MetaClient, own_creds};
 use holdfast_proto::features::Feature;
 use holdfast_proto::limits::SCHEDULES_MAX;
 use holdfast_proto::{FsErrno, pb};

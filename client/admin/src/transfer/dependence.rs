@@ -6,7 +6,7 @@ use crate::volume::waiting;
 use crate::{Operator, upkeep};
 use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::own_creds;
 use holdfast_proto::pb;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -11,11 +11,11 @@ use holdfast_proto::pb::{FileKind, ListingDetail};
 
 /// The regular files below a directory, in batches, each with its inode and its path.
 pub fn files(tree: &Tree, top: u64) -> impl Stream<Item = Result<Vec<(u64, Bytes)>, ClientError>> {
-    let walk = Walk::new(tree.meta.clone(), (*own_creds()).clone(), top, ListingDetail::Names);
+    let walk = Walk::new(tree.meta.clone().into(), (*own_creds()).clone(), top, ListingDetail::Names);
     stream::try_unfold(walk, async |mut walk| {
         let mut files = Vec::new();
         while files.len() < IMPORTS_MAX
-            && let Some(step) = walk.next().await?
+            && let Some(step) = walk.next_step().await?
         {
             let Step::Entry(path, entry) = step else { continue };
             match entry.kind() {

@@ -3,8 +3,8 @@
 use super::tree::Tree;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
+use holdfast_meta::own_creds;
 use holdfast_meta::pages::Pages;
-use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::{FsErrno, Op, pb};
 use holdfast_vfs::{Caller, RequestContext};
 use std::time::Duration;
@@ -60,7 +60,7 @@ pub async fn list_some(
     let (mut found, mut pages) = (Vec::new(), Pages::new(ino, PAGE_BYTES, true));
     let named = |entry: &pb::DirEntry| Some((String::from_utf8(entry.name.to_vec()).ok()?, entry.attr?));
     while !pages.is_over() {
-        let page = pages.next(&*tree.meta, &own_creds()).await?;
+        let page = pages.next(tree.volume.layers().vfs.meta(), &own_creds()).await?;
         found.extend(page.iter().filter_map(named).filter(|(name, attr)| is_wanted(name, attr)));
     }
     Ok(found)

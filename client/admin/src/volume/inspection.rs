@@ -9,7 +9,7 @@ use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::upkeep::Upkeep;
 use holdfast_meta::verify::{Agreement, Verified, cluster_verify};
-use holdfast_meta::{MetaApi, MetaClient, own_creds};
+use holdfast_meta::{MetaClient, own_creds};
 use holdfast_proto::pb;
 use std::sync::Arc;
 use std::time::Duration;

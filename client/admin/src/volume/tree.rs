@@ -8,7 +8,7 @@ use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::pages::Pages;
 use holdfast_meta::walk::Search;
-use holdfast_meta::{MetaApi, MetaClient, own_creds};
+use holdfast_meta::{MetaApi, MetaClient, Notice, own_creds};
 use holdfast_proto::account::Account;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb::{self, FileKind, ListingDetail, push::Event};
@@ -228,7 +228,7 @@ impl Tree {
         progress: impl Fn(u64),
     ) -> Result<(), ClientError> {
         self.do_it(pb::SetQuotaOp { ino, limits }).await?;
-        let mut search = Search::new(self.meta.clone(), (*own_creds()).clone(), ino, ListingDetail::Attrs);
+        let mut search = Search::new(self.meta.clone().into(), (*own_creds()).clone(), ino, ListingDetail::Attrs);
         let mut count = 0;
         while let Some(pages) = search.next().await? {
             let mut inos = Vec::new();
@@ -271,7 +271,7 @@ impl Tree {
 
     /// None: the directory was removed.
     async fn page(&self, dir: &mut Pages) -> Result<Option<Vec<pb::DirEntry>>, ClientError> {
-        match dir.next(&*self.meta, &own_creds()).await {
+        match dir.next(self.volume.layers().vfs.meta(), &own_creds()).await {
             Err(error) if is(&error, FsErrno::Stale) || is(&error, FsErrno::NoEnt) => Ok(None),
             page => page.map(Some),
         }
@@ -351,7 +351,8 @@ pub async fn answer_questions(meta: Arc<MetaClient>, others: impl Fn(Event)) {
     let Some(mut pushes) = meta.take_pushes() else { return };
     while let Some(push) = pushes.recv().await {
         match push.event {
-            Some(Event::Orphaned(question)) if question.takes_news && meta.tell_no_orphans(question.through_index) => {}
+            Some(Event::Orphaned(question))
+                if question.takes_news && meta.notify(Notice::NoOrphans { through_index: question.through_index }) => {}
             Some(Event::Orphaned(question)) => {
                 let op = pb::HoldOp { through_index: question.through_index, inos: Vec::new() };
                 if meta.mutate(&pb::Creds::default(), op).await.is_err() {
@@ -359,7 +360,7 @@ pub async fn answer_questions(meta: Arc<MetaClient>, others: impl Fn(Event)) {
                 }
             }
             Some(Event::Who(pb::WhoQuestion { inquiry, locks, .. })) => {
-                meta.tell_file_use(pb::FileUse { inquiry, locks, ..Default::default() });
+                meta.notify(Notice::FileUse(pb::FileUse { inquiry, locks, ..Default::default() }));
             }
             Some(event) => others(event),
             None => {}

@@ -42,6 +42,7 @@ use holdfast_blocks::codec::key::{KeyError, KeyFile};
 use holdfast_blocks::keys::volume_prefix;
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
+use holdfast_daemon::counted::counted;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_daemon::machine;
 use holdfast_proto::custody::{DEFAULT_RETENTION, HOUR_S};
@@ -142,7 +143,11 @@ impl Past {
             operator.remark("warning: this replica lacks blocks of the state, so some files fail with EIO");
         }
         if changes.len() >= MANY_CHANGES {
-            operator.remark(&format!("reading {} objects with the changes since {}", changes.len(), backup.made()));
+            operator.remark(&format!(
+                "reading {} with the changes since {}",
+                counted(changes.len(), "object", "objects"),
+                backup.made()
+            ));
         }
         let objects = Objects::new(backups, &backup.name(), listed);
         let table = Table::open(objects, &backup, &changes, time, request.spares_disk, request.recent_parts.as_ref());

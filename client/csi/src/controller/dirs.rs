@@ -5,7 +5,7 @@ pub(crate) use holdfast_admin::dirs::{Place, clone, list, lookup, make, remove_s
 use holdfast_admin::dirs::{change, wire};
 use holdfast_admin::tree::Tree;
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::own_creds;
 use holdfast_proto::{FsErrno, pb};
 
 /// The driver's own directory in a Holdfast volume. Only root may enter it, and no claim is in it.

@@ -11,7 +11,7 @@ use holdfast_admin::time::now;
 use holdfast_admin::tree::Tree;
 use holdfast_common::error::ClientError;
 use holdfast_common::schedule::{self, DIRECTORY, HIDDEN, Label, MODE};
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::own_creds;
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, Attr};
 use std::collections::HashSet;

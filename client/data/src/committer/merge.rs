@@ -33,7 +33,7 @@ use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::keys::BlockName;
 use holdfast_blocks::read::Manner;
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::{Meta, own_creds};
 use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::limits::{CHUNK_BYTES, COMMIT_SLICES_MAX};
 use holdfast_proto::pb;
@@ -110,21 +110,21 @@ fn guarded(write_backs: &WriteBacks<'_>, compared: &Ranges) -> Vec<Range<u64>> {
     write_backs.bases.iter().filter_map(around).collect()
 }
 
-pub(super) struct Merger<M> {
-    meta: Arc<M>,
+pub(super) struct Merger {
+    meta: Meta,
     block_bytes: u32,
     slice_ids: Arc<SliceIds>,
     uploader: Arc<Uploader>,
-    fetcher: Arc<Fetcher<M>>,
+    fetcher: Arc<Fetcher>,
 }
 
-impl<M: MetaApi> Merger<M> {
+impl Merger {
     pub fn new(
-        meta: Arc<M>,
+        meta: Meta,
         block_bytes: u32,
         slice_ids: Arc<SliceIds>,
         uploader: Arc<Uploader>,
-        fetcher: Arc<Fetcher<M>>,
+        fetcher: Arc<Fetcher>,
     ) -> Self {
         Merger { meta, block_bytes, slice_ids, uploader, fetcher }
     }
@@ -269,7 +269,7 @@ impl<M: MetaApi> Merger<M> {
     }
 
     /// Splits a range into parts of the size of a block.
-    fn blocks_of(&self, range: Range<u64>) -> impl Iterator<Item = Range<u64>> + use<M> {
+    fn blocks_of(&self, range: Range<u64>) -> impl Iterator<Item = Range<u64>> + use<> {
         let len = u64::from(self.block_bytes);
         range.clone().step_by(len as usize).map(move |start| start..range.end.min(start + len))
     }

@@ -25,7 +25,7 @@ use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::cancellation::Cancellation;
-use holdfast_meta::{MetaApi, MutationContext, own_creds};
+use holdfast_meta::{Meta, MutationContext, own_creds};
 use holdfast_notes::kinds::COMMIT;
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::{FsErrno, pb};
@@ -75,15 +75,15 @@ impl Drop for RunningCommits {
     }
 }
 
-pub struct Committer<M> {
-    meta: Arc<M>,
+pub struct Committer {
+    meta: Meta,
     config: Arc<DataConfig>,
-    files: Arc<Files<M>>,
+    files: Arc<Files>,
     slice_ids: Arc<SliceIds>,
     uploader: Arc<Uploader>,
-    compactor: Arc<Compactor<M>>,
-    merger: Merger<M>,
-    renewer: Renewer<M>,
+    compactor: Arc<Compactor>,
+    merger: Merger,
+    renewer: Renewer,
     running_uploads: AtomicUsize,
     /// When the metadata last had no room for inline data.
     inline_refused: Mutex<Option<Instant>>,
@@ -93,14 +93,14 @@ pub struct Committer<M> {
     was_short: AtomicBool,
 }
 
-impl<M: MetaApi> Committer<M> {
+impl Committer {
     pub(crate) fn new(
-        files: &Arc<Files<M>>,
+        files: &Arc<Files>,
         config: &Arc<DataConfig>,
         slice_ids: &Arc<SliceIds>,
         uploader: &Arc<Uploader>,
-        fetcher: &Arc<Fetcher<M>>,
-        compactor: &Arc<Compactor<M>>,
+        fetcher: &Arc<Fetcher>,
+        compactor: &Arc<Compactor>,
     ) -> Self {
         Committer {
             renewer: Renewer::new(files.meta().clone(), slice_ids.clone(), uploader.clone(), fetcher.clone()),
@@ -212,7 +212,7 @@ impl<M: MetaApi> Committer<M> {
         let mut last = None;
         let mut merge = Merge::default();
         loop {
-            let mut session = SessionId::of(&*self.meta);
+            let mut session = SessionId::of(&self.meta);
             if inode.state.lock().dirty().has_foreign(through, session) {
                 session = Box::pin(self.renewer.take_over(inode)).await?;
             }
@@ -239,7 +239,7 @@ impl<M: MetaApi> Committer<M> {
                 }
                 Ok(None) => {}
                 Err(ClientError::SessionLost) => {
-                    session.await_next(&*self.meta, inode.ino).await?;
+                    session.await_next(&self.meta, inode.ino).await?;
                     merge = Merge::default();
                 }
                 Err(error) => return Err(error),

@@ -15,7 +15,7 @@ use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::read::Block;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
-use holdfast_meta::MetaApi;
+use holdfast_meta::Meta;
 use holdfast_proto::features::Feature;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -26,16 +26,16 @@ const COPIES_AT_ONCE: usize = 4;
 /// Reclaims the locks of lost sessions, and discards the data of those who have lost one. Returns the live session.
 pub type Reclaim = Arc<dyn Fn() -> BoxFuture<'static, Result<SessionId, ClientError>> + Send + Sync>;
 
-pub(super) struct Renewer<M> {
-    meta: Arc<M>,
+pub(super) struct Renewer {
+    meta: Meta,
     slice_ids: Arc<SliceIds>,
     uploader: Arc<Uploader>,
-    fetcher: Arc<Fetcher<M>>,
+    fetcher: Arc<Fetcher>,
     reclaim_locks: Mutex<Option<Reclaim>>,
 }
 
-impl<M: MetaApi> Renewer<M> {
-    pub fn new(meta: Arc<M>, slice_ids: Arc<SliceIds>, uploader: Arc<Uploader>, fetcher: Arc<Fetcher<M>>) -> Self {
+impl Renewer {
+    pub fn new(meta: Meta, slice_ids: Arc<SliceIds>, uploader: Arc<Uploader>, fetcher: Arc<Fetcher>) -> Self {
         Renewer { meta, slice_ids, uploader, fetcher, reclaim_locks: Mutex::default() }
     }
 
@@ -51,7 +51,7 @@ impl<M: MetaApi> Renewer<M> {
         let reclaim = self.reclaim_locks.lock().clone();
         let session = match reclaim {
             Some(reclaim) => reclaim().await?,
-            None => SessionId::of(&*self.meta),
+            None => SessionId::of(&self.meta),
         };
         inode.change(|state| state.session_began(session));
         let may_take_over = Feature::SliceTakeover.is_at(self.meta.level());

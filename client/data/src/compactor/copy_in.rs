@@ -10,13 +10,12 @@ use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_blocks::read::Manner;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 
 /// Blocks of one piece that are on their way.
 const BLOCKS_MAX: usize = 4;
 
-impl<M: MetaApi> Compactor<M> {
+impl Compactor {
     /// Makes one slice of some pieces: of one of any size, or of several that fill at most a block together. Each comes
     /// with its twins, which show the same bytes in clones, and share the copy.
     ///
@@ -38,7 +37,7 @@ impl<M: MetaApi> Compactor<M> {
             }
             slice_len += slice.len;
         }
-        let slice_id = self.slice_ids.next(SessionId::of(&*self.meta));
+        let slice_id = self.slice_ids.next(SessionId::of(&self.meta));
         let copy = async |(index, plan)| {
             let block = self.fetcher.gather(plan, Manner::Whole).await?.concat();
             self.uploader.put_packed(slice_id, index, Bytes::from(block)).await

@@ -33,7 +33,7 @@ use holdfast_blocks::read::Manner;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::{Meta, own_creds};
 use holdfast_proto::features::Feature;
 use holdfast_proto::limits::{CHUNK_BYTES, PACK_PIECES_MAX};
 use holdfast_proto::packing::small_hole;
@@ -83,13 +83,13 @@ struct Choice {
 /// Says whether so many bytes of a file may be written again now.
 pub type CompactionLimit = Box<dyn Fn(Ino, u64) -> bool + Send + Sync>;
 
-pub struct Compactor<M> {
-    meta: Arc<M>,
+pub struct Compactor {
+    meta: Meta,
     config: Arc<DataConfig>,
-    files: Arc<Files<M>>,
+    files: Arc<Files>,
     slice_ids: Arc<SliceIds>,
     uploader: Arc<Uploader>,
-    fetcher: Arc<Fetcher<M>>,
+    fetcher: Arc<Fetcher>,
     schedule: Mutex<Schedule>,
     has_timer: AtomicBool,
     limit: OnceLock<CompactionLimit>,
@@ -101,13 +101,13 @@ pub struct Compactor<M> {
     repacking: tokio::sync::Mutex<()>,
 }
 
-impl<M: MetaApi> Compactor<M> {
+impl Compactor {
     pub(crate) fn new(
-        files: &Arc<Files<M>>,
+        files: &Arc<Files>,
         config: &Arc<DataConfig>,
         slice_ids: &Arc<SliceIds>,
         uploader: &Arc<Uploader>,
-        fetcher: &Arc<Fetcher<M>>,
+        fetcher: &Arc<Fetcher>,
     ) -> Self {
         Compactor {
             meta: files.meta().clone(),

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use holdfast_blocks::cache::BlockId;
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics::PACKED_BYTES;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::own_creds;
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::limits::{INLINE_BYTES_MAX, INLINE_KEPT_BYTES, PACK_PIECES_MAX};
 use holdfast_proto::pb;
@@ -30,7 +30,7 @@ pub(super) struct Pack {
     pub bytes: Vec<u8>,
 }
 
-impl<M: MetaApi> Compactor<M> {
+impl Compactor {
     /// Works until half of what may stay is left (nothing, with `pack_eagerly`). Returns the number of pieces. If
     /// another call is at work, returns 0 at once.
     ///
@@ -92,7 +92,7 @@ impl<M: MetaApi> Compactor<M> {
 
     /// Writes one slice, mostly one object, and exchanges the pieces for parts of it.
     pub(super) async fn store_pack(&self, pack: Pack) -> Result<(), ClientError> {
-        let (slice_id, bytes) = (self.slice_ids.next(SessionId::of(&*self.meta)), Bytes::from(pack.bytes));
+        let (slice_id, bytes) = (self.slice_ids.next(SessionId::of(&self.meta)), Bytes::from(pack.bytes));
         let mut block_crc32c = Vec::new();
         crash_point(Point::UploadBegin);
         for (index, block) in (0..).zip(bytes.chunks(self.config.block_bytes as usize)) {

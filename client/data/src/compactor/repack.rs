@@ -8,7 +8,7 @@ use super::pack::Twins;
 use crate::layout::len_of;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::own_creds;
 use holdfast_proto::limits::PACK_PIECES_MAX;
 use holdfast_proto::pb;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -87,8 +87,8 @@ struct Span {
 }
 
 /// Fills new slices, and writes each when it is full.
-struct Packer<'a, M: MetaApi> {
-    compactor: &'a Compactor<M>,
+struct Packer<'a> {
+    compactor: &'a Compactor,
     effort: Effort,
     /// When this is 0, further pieces are left as they are.
     packs_left: usize,
@@ -97,7 +97,7 @@ struct Packer<'a, M: MetaApi> {
     piece_count: usize,
 }
 
-impl<M: MetaApi> Packer<'_, M> {
+impl Packer<'_> {
     async fn add(&mut self, twins: Twins) -> Result<(), ClientError> {
         let len = twins.first().map_or(0, len_of);
         if self.bytes + len > self.compactor.config.block_bytes || self.piece_count + twins.len() > PACK_PIECES_MAX {
@@ -167,7 +167,7 @@ impl Scope {
     }
 }
 
-impl<M: MetaApi> Compactor<M> {
+impl Compactor {
     /// Frees objects of all files of the volume. Returns the number of new objects. If another call is at work, returns
     /// 0 at once.
     ///

@@ -7,7 +7,7 @@ use holdfast_blocks::group::Shown;
 use holdfast_blocks::read::Manner;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::own_creds;
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::{FsErrno, pb};
 use std::collections::HashSet;
@@ -25,7 +25,7 @@ impl Attempt {
     }
 }
 
-impl<M: MetaApi> Fetcher<M> {
+impl Fetcher {
     /// Learns how to reach the sources of these pieces of a file.
     ///
     /// # Errors

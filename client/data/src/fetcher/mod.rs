@@ -22,7 +22,7 @@ use holdfast_blocks::BlockStore;
 use holdfast_blocks::read::{Block, Blocks, Manner, Parts};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::{Meta, own_creds};
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::pb;
 use std::collections::BTreeSet;
@@ -88,21 +88,21 @@ fn record_bases(state: &mut FileState, plan: &mut Vec<Span>, range: &Range<u64>,
 
 static ZEROS: [u8; 1 << 20] = [0; 1 << 20];
 
-pub struct Fetcher<M> {
-    meta: Arc<M>,
+pub struct Fetcher {
+    meta: Meta,
     config: Arc<DataConfig>,
-    files: Arc<Files<M>>,
+    files: Arc<Files>,
     blocks: Arc<Blocks>,
     parts: Arc<Parts>,
-    prefetcher: Arc<Prefetcher<M>>,
+    prefetcher: Arc<Prefetcher>,
 }
 
-impl<M: MetaApi> Fetcher<M> {
+impl Fetcher {
     pub(crate) fn new(
-        files: &Arc<Files<M>>,
+        files: &Arc<Files>,
         config: &Arc<DataConfig>,
         blocks: &Arc<Blocks>,
-        prefetcher: &Arc<Prefetcher<M>>,
+        prefetcher: &Arc<Prefetcher>,
         parts: Arc<Parts>,
     ) -> Self {
         Fetcher {

@@ -4,7 +4,6 @@ use super::{Fetcher, View};
 use crate::open_file::OpenFile;
 use crate::read_plan::Source;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 
 /// The first step looks so far. Each further one looks `STEP_FACTOR` times as far, which crosses any hole quickly.
@@ -18,7 +17,7 @@ pub enum Seek {
     Hole,
 }
 
-impl<M: MetaApi> Fetcher<M> {
+impl Fetcher {
     /// The first such byte from `offset` on, in the committed data. The end of the file counts as a hole.
     ///
     /// # Errors

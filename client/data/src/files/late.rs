@@ -6,7 +6,6 @@ use crate::open_file::OpenFile;
 use crate::session_id::SessionId;
 use crate::writers::UNKNOWN;
 use holdfast_common::Ino;
-use holdfast_meta::MetaApi;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
@@ -36,7 +35,7 @@ impl KnownDeaths {
     }
 }
 
-impl<M: MetaApi> Files<M> {
+impl Files {
     /// A process will never wait for its data. It was alive at that moment.
     pub fn writer_died(&self, process: u32, alive_at: Instant) {
         let _turn = self.known_deaths.telling.lock();

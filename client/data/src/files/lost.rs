@@ -4,13 +4,12 @@ use super::Files;
 use crate::file_state::Discard;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use std::time::Duration;
 
 /// The kernel releases a handle after close(2) has returned. A program that opens the file anew waits so long for that.
 const RELEASE_WAIT: Duration = Duration::from_secs(2);
 
-impl<M: MetaApi> Files<M> {
+impl Files {
     /// Call it before a file is used without a handle.
     ///
     /// # Errors

@@ -7,25 +7,25 @@ use super::Files;
 use crate::inode::Inode;
 use crate::page_bases::DropEpoch;
 use holdfast_common::Ino;
-use holdfast_meta::MetaApi;
+use holdfast_meta::Notice;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Beyond this, the kernel must drop the pages of a file. It suffices for 500 000 scattered pages.
 const BASES_BYTES_MAX: usize = 48 << 20;
 
-impl<M: MetaApi> Files<M> {
+impl Files {
     pub(crate) fn allow_mappings(&self, inode: &Inode) {
         let _turn = self.telling.lock();
         inode.state.lock().became_mappable();
-        self.meta.tell_page_bases(true);
+        self.meta.notify(Notice::HasPageBases(true));
     }
 
     /// Call it now and then. At each close, it would cost a message for each file.
     pub(crate) fn tell_page_bases(&self) {
         let _turn = self.telling.lock();
         let has_any = self.all().iter().any(|inode| inode.state.lock().bases().is_some());
-        self.meta.tell_page_bases(has_any);
+        self.meta.notify(Notice::HasPageBases(has_any));
     }
 
     /// The files whose pages need some of these deleted slices, each with those that it needs.

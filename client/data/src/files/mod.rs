@@ -14,7 +14,7 @@ use crate::open_file::OpenFile;
 use crate::read_plan::SliceMap;
 use crate::session_id::SessionId;
 use holdfast_common::{HasIno, Ino};
-use holdfast_meta::MetaApi;
+use holdfast_meta::Meta;
 use holdfast_notes::Notes;
 use holdfast_proto::pb;
 use parking_lot::Mutex;
@@ -24,8 +24,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-pub struct Files<M> {
-    meta: Arc<M>,
+pub struct Files {
+    meta: Meta,
     block_bytes: u32,
     inodes: Mutex<HashMap<Ino, Arc<Inode>>>,
     ledger: Arc<Ledger>,
@@ -34,8 +34,8 @@ pub struct Files<M> {
     pub(crate) known_deaths: late::KnownDeaths,
 }
 
-impl<M: MetaApi> Files<M> {
-    pub(crate) fn new(meta: Arc<M>, block_bytes: u32) -> Self {
+impl Files {
+    pub(crate) fn new(meta: Meta, block_bytes: u32) -> Self {
         let notes = meta.notes();
         let losses = Losses::new(notes.clone());
         let ledger = Arc::new(Ledger { notes, losses, dirty_files: Mutex::default(), bases_bytes: 0.into() });
@@ -53,7 +53,7 @@ impl<M: MetaApi> Files<M> {
         &self.ledger.losses
     }
 
-    pub(crate) fn meta(&self) -> &Arc<M> {
+    pub(crate) fn meta(&self) -> &Meta {
         &self.meta
     }
 
@@ -64,7 +64,7 @@ impl<M: MetaApi> Files<M> {
     pub(crate) fn moment(&self) -> Moment {
         let instant = Instant::now();
         let time = self.meta.time_at(instant);
-        Moment { instant, time, session: SessionId::of(&*self.meta), level: self.meta.level() }
+        Moment { instant, time, session: SessionId::of(&self.meta), level: self.meta.level() }
     }
 
     /// Makes a handle. `prefetched` gives the slices of a data version, if they are known already.
@@ -178,7 +178,7 @@ mod tests {
     #[test]
     fn handles_share_an_inode_until_the_last_one_is_closed() {
         let meta = Arc::new(MemoryMeta::new());
-        let files = Files::new(meta.clone(), 1 << 20);
+        let files = Files::new(meta.clone().into(), 1 << 20);
         let attr = meta.create(Ino::new(3));
         let [first, second] = [(); 2].map(|()| files.open(&attr, |_| None));
         assert!(Arc::ptr_eq(&first.inode, &second.inode));

@@ -3,11 +3,10 @@
 use super::Files;
 use crate::file_state::Shown;
 use holdfast_common::{HasIno, Ino};
-use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use std::time::Instant;
 
-impl<M: MetaApi> Files<M> {
+impl Files {
     /// Puts size and times of uncommitted writes into attributes. `mtime_is_set`: utimensat(2) came after them.
     /// `is_final`: as far as they are known now, so the answer is not `Unsure`.
     pub fn show_uncommitted(&self, attr: &mut pb::Attr, mtime_is_set: bool, is_final: bool) -> Shown {

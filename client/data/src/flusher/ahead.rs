@@ -8,7 +8,6 @@ use crate::file_state::FileState;
 use crate::inode::Inode;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
-use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -29,7 +28,7 @@ impl FlushAhead {
     }
 }
 
-impl<M: MetaApi> Flusher<M> {
+impl Flusher {
     /// As `flush_inode`, for a close or an fsync.
     pub(super) async fn flush_with_idle_files(
         self: &Arc<Self>,

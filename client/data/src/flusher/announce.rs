@@ -8,15 +8,15 @@ use crate::file_state::Announcement;
 use crate::inode::Inode;
 use crate::session_id::SessionId;
 use holdfast_daemon::task;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::own_creds;
 use holdfast_proto::pb;
 use std::sync::Arc;
 use std::time::Instant;
 
-impl<M: MetaApi> Flusher<M> {
+impl Flusher {
     /// No commit waits for the announcement. The cluster ignores one that a commit has overtaken.
     pub(super) fn announce_writes(self: &Arc<Self>, inode: &Arc<Inode>) {
-        let live = SessionId::of(&*self.meta);
+        let live = SessionId::of(&self.meta);
         let time_at = |moment| self.meta.time_at(moment);
         let announcement = inode.state.lock().announcement_begins(live, Instant::now(), time_at);
         let op = match announcement {

@@ -8,7 +8,7 @@ use crate::shortage::is_lack_of_room;
 use holdfast_blocks::keys::BlockName;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::own_creds;
 use holdfast_proto::pb;
 use std::ops::Range;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub struct Cut {
     _turn: OwnedMutexGuard<()>,
 }
 
-impl<M: MetaApi> Flusher<M> {
+impl Flusher {
     /// The flush before a range of a file is removed. Data in that range need not be saved. Call `cut` afterwards.
     ///
     /// # Errors

@@ -29,7 +29,7 @@ use futures::future::join_all;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
-use holdfast_meta::MetaApi;
+use holdfast_meta::Meta;
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::{FsErrno, pb};
 use std::sync::Arc;
@@ -87,26 +87,26 @@ impl Drop for FlushGuard<'_> {
     }
 }
 
-pub struct Flusher<M> {
-    meta: Arc<M>,
+pub struct Flusher {
+    meta: Meta,
     config: Arc<DataConfig>,
-    files: Arc<Files<M>>,
-    committer: Arc<Committer<M>>,
-    fetcher: Arc<Fetcher<M>>,
+    files: Arc<Files>,
+    committer: Arc<Committer>,
+    fetcher: Arc<Fetcher>,
     uploader: Arc<Uploader>,
-    compactor: Arc<Compactor<M>>,
+    compactor: Arc<Compactor>,
     has_timer: AtomicBool,
     ahead: FlushAhead,
 }
 
-impl<M: MetaApi> Flusher<M> {
+impl Flusher {
     pub(crate) fn new(
-        files: &Arc<Files<M>>,
+        files: &Arc<Files>,
         config: &Arc<DataConfig>,
-        committer: &Arc<Committer<M>>,
-        fetcher: &Arc<Fetcher<M>>,
+        committer: &Arc<Committer>,
+        fetcher: &Arc<Fetcher>,
         uploader: &Arc<Uploader>,
-        compactor: &Arc<Compactor<M>>,
+        compactor: &Arc<Compactor>,
     ) -> Self {
         Flusher {
             meta: files.meta().clone(),
@@ -209,7 +209,7 @@ impl<M: MetaApi> Flusher<M> {
         let attr = loop {
             let uploaded = inode.wait_uploaded(through).await;
             // A proxy refuses the blocks of a lost session. They get other names first.
-            if uploaded.is_err() && !inode.state.lock().dirty().has_foreign(through, SessionId::of(&*self.meta)) {
+            if uploaded.is_err() && !inode.state.lock().dirty().has_foreign(through, SessionId::of(&self.meta)) {
                 uploaded?;
             }
             match self.committer.commit_through(inode, through).await {

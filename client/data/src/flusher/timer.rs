@@ -8,13 +8,13 @@ use crate::open_file::OpenFile;
 use crate::shortage::is_final;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::own_creds;
 use holdfast_proto::{FsErrno, pb};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-impl<M: MetaApi> Flusher<M> {
+impl Flusher {
     /// Starts with the first write, and ends with the mount.
     pub(crate) fn start_timer(self: &Arc<Self>) {
         if self.has_timer.swap(true, Relaxed) {

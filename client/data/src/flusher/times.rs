@@ -9,7 +9,7 @@ use futures::future::join;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::cork::corked;
-use holdfast_meta::{Answer, MetaApi, MutationContext};
+use holdfast_meta::{Answer, MutationContext};
 use holdfast_proto::pb;
 use std::pin::pin;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ impl Times {
     }
 }
 
-impl<M: MetaApi> Flusher<M> {
+impl Flusher {
     /// Sets times with the next flush. False: there is no data that one commit can take, so set them now.
     pub fn set_times(&self, ino: Ino, times: &Times) -> bool {
         let Some(inode) = self.files.get(ino) else { return false };
@@ -46,7 +46,7 @@ impl<M: MetaApi> Flusher<M> {
         let _turn = inode.times_turn.lock().await;
         let times = inode.state.lock().waiting_times().cloned();
         let Some(times) = times else { return self.flush_written(inode).await };
-        let session = SessionId::of(&*self.meta);
+        let session = SessionId::of(&self.meta);
         let set_with_data = async {
             // The commit of late data may be refused, and its times must not arrive without it.
             let is_late = inode.state.lock().may_give_way(session);
@@ -59,14 +59,14 @@ impl<M: MetaApi> Flusher<M> {
         let answer = match first {
             Some(Ok(answer)) if answer.reply.attr.as_ref().is_some_and(is_overtaken) => None,
             Some(Err(ClientError::SessionLost)) => {
-                session.await_next(&*self.meta, inode.ino).await?;
+                session.await_next(&self.meta, inode.ino).await?;
                 None
             }
             answer => answer,
         };
         let answer = match answer {
             Some(answer) => Some(answer),
-            None => self.send_times(inode, &times, SessionId::of(&*self.meta)).await,
+            None => self.send_times(inode, &times, SessionId::of(&self.meta)).await,
         };
         let Some(answer) = answer else { return Ok(flushed) };
         if matches!(answer, Ok(_) | Err(ClientError::Refused(_))) {

@@ -14,12 +14,12 @@ use super::Flusher;
 use crate::file_state::Sharing;
 use crate::open_file::OpenFile;
 use holdfast_common::Ino;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::own_creds;
 use holdfast_proto::features::Feature;
 use holdfast_proto::pb;
 use std::sync::atomic::Ordering::Relaxed;
 
-impl<M: MetaApi> Flusher<M> {
+impl Flusher {
     /// Does nothing for a file that has neither a handle nor unsaved data.
     pub fn set_sharing(&self, ino: Ino, sharing: Sharing) {
         self.files.get(ino).inspect(|inode| inode.change(|state| state.set_sharing(sharing)));

@@ -20,7 +20,6 @@ use holdfast_blocks::codec::sums::PART_BYTES;
 use holdfast_blocks::read::{Blocks, Manner};
 use holdfast_common::Ino;
 use holdfast_daemon::task;
-use holdfast_meta::MetaApi;
 use parking_lot::Mutex;
 use planner::{Bounds, File, Planner};
 use std::ops::Range;
@@ -40,28 +39,28 @@ const LONE_PAGES_MIN: u64 = 8;
 /// A shorter read has not waited for a store.
 const WAIT_MIN: Duration = Duration::from_millis(2);
 
-pub struct ReadAhead<M> {
+pub struct ReadAhead {
     block_bytes: u32,
     blocks: Arc<Blocks>,
-    fetcher: Arc<Fetcher<M>>,
-    prefetcher: Arc<Prefetcher<M>>,
+    fetcher: Arc<Fetcher>,
+    prefetcher: Arc<Prefetcher>,
     planner: Mutex<Planner>,
     /// The planner counts time from here.
     began: Instant,
 }
 
-impl<M> Drop for ReadAhead<M> {
+impl Drop for ReadAhead {
     fn drop(&mut self) {
         self.prefetcher.stop();
     }
 }
 
-impl<M: MetaApi> ReadAhead<M> {
+impl ReadAhead {
     pub(crate) fn new(
         config: &DataConfig,
         blocks: Arc<Blocks>,
-        fetcher: Arc<Fetcher<M>>,
-        prefetcher: Arc<Prefetcher<M>>,
+        fetcher: Arc<Fetcher>,
+        prefetcher: Arc<Prefetcher>,
     ) -> Self {
         let bounds = Bounds {
             block_bytes: config.block_bytes.into(),

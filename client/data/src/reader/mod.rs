@@ -20,25 +20,24 @@ use crate::uploader::Uploader;
 use bytes::Bytes;
 use holdfast_blocks::read::Manner;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
 
-pub struct Reader<M> {
+pub struct Reader {
     config: Arc<DataConfig>,
-    fetcher: Arc<Fetcher<M>>,
-    read_ahead: Arc<ReadAhead<M>>,
-    flusher: Arc<Flusher<M>>,
+    fetcher: Arc<Fetcher>,
+    read_ahead: Arc<ReadAhead>,
+    flusher: Arc<Flusher>,
     uploader: Arc<Uploader>,
 }
 
-impl<M: MetaApi> Reader<M> {
+impl Reader {
     pub(crate) fn new(
         config: Arc<DataConfig>,
-        fetcher: Arc<Fetcher<M>>,
-        read_ahead: Arc<ReadAhead<M>>,
-        flusher: Arc<Flusher<M>>,
+        fetcher: Arc<Fetcher>,
+        read_ahead: Arc<ReadAhead>,
+        flusher: Arc<Flusher>,
         uploader: Arc<Uploader>,
     ) -> Self {
         Reader { config, fetcher, read_ahead, flusher, uploader }

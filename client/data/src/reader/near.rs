@@ -10,7 +10,6 @@ use holdfast_blocks::group::Verb;
 use holdfast_blocks::read::{Block, Manner};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::pb::{CacheAim, Piece};
 use std::collections::HashSet;
@@ -57,7 +56,7 @@ fn stored(piece: &Span) -> Option<(Block, Range<u32>, u64)> {
     Some((block, offset / PART_BYTES * PART_BYTES..end.next_multiple_of(PART_BYTES).min(block.len), len))
 }
 
-impl<M: MetaApi> Reader<M> {
+impl Reader {
     /// Whether `near` is about a cache group, whose members fetch what they lack.
     pub fn is_near_in_group(&self) -> bool {
         self.fetcher.store().leaves_to_group()

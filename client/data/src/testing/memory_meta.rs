@@ -2,16 +2,20 @@
 //! volume, and one session at a time.
 
 use crate::layout::{overlap, range_of};
+use async_trait::async_trait;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::{Answer, MetaApi, MutationContext};
+use holdfast_meta::requests::clock::ClusterClock;
+use holdfast_meta::{Answer, Deadline, Leasing, MetaApi, MutationContext, Notice, Reply, WorkingAhead};
+use holdfast_notes::Notes;
 use holdfast_proto::limits::CHUNK_BYTES;
-use holdfast_proto::{Ask, FsErrno, Op, pb, slice_id};
+use holdfast_proto::{FsErrno, pb, slice_id};
 use parking_lot::Mutex;
 use pb::mutation::Op as WireOp;
 use pb::query::Ask as WireAsk;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 use tokio::sync::mpsc;
 
 #[derive(Default)]
@@ -198,31 +202,23 @@ impl State {
     }
 }
 
-fn decode<R: Message + Default>(bytes: &[u8], log_index: u64) -> Result<Answer<R>, ClientError> {
-    let reply = R::decode(bytes).map_err(|error| ClientError::Protocol(error.to_string()))?;
-    Ok(Answer { reply, log_index })
-}
-
+#[async_trait]
 impl MetaApi for MemoryMeta {
-    /// It has no history of writes. `file_state/model_test.rs` has the rules of the newest level.
-    fn level(&self) -> u32 {
-        8
-    }
-
-    async fn mutate_in<O: Op>(
+    async fn send_mutation(
         &self,
-        _cx: MutationContext<'_>,
-        _creds: &pb::Creds,
-        op: O,
-    ) -> Result<Answer<O::Reply>, ClientError> {
-        let answer = self.state.lock().apply(op.into_wire()).and_then(|(bytes, log_index)| decode(&bytes, log_index));
+        _: MutationContext<'_>,
+        _: &pb::Creds,
+        op: pb::mutation::Op,
+        _: Deadline,
+    ) -> Result<Answer<Reply>, ClientError> {
+        let answer = self.state.lock().apply(op).map(|(bytes, log_index)| Answer::encoded(bytes, log_index));
         drop(self.answers.lock().await);
         answer
     }
 
-    async fn query<Q: Ask>(&self, _creds: &pb::Creds, ask: Q) -> Result<Answer<Q::Reply>, ClientError> {
+    async fn send_query(&self, _: &pb::Creds, ask: pb::query::Ask) -> Result<Answer<Reply>, ClientError> {
         let state = self.state.lock();
-        let bytes = match ask.into_wire() {
+        let bytes = match ask {
             WireAsk::ReadSlices(ask) => state.read_slices(&ask)?,
             WireAsk::Getattr(ask) => {
                 let file = state.files.get(&ask.ino).ok_or(FsErrno::Stale)?;
@@ -238,18 +234,63 @@ impl MetaApi for MemoryMeta {
             }
             _ => return Err(FsErrno::NoSys.into()),
         };
-        decode(&bytes, state.log_index)
+        Ok(Answer::encoded(bytes, state.log_index))
+    }
+
+    fn notify(&self, _: Notice) -> bool {
+        false
+    }
+
+    fn take_pushes(&self) -> Option<mpsc::UnboundedReceiver<pb::Push>> {
+        None
+    }
+
+    async fn overdue(&self) -> ClientError {
+        std::future::pending().await
     }
 
     async fn outcomes_known(&self) -> Result<(), ClientError> {
         Ok(())
     }
 
+    fn longest_wait(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    fn trouble(&self) -> String {
+        String::new()
+    }
+
+    fn has_stopped(&self) -> bool {
+        false
+    }
+
+    fn is_frozen(&self) -> bool {
+        false
+    }
+
     fn session(&self) -> u64 {
         self.state.lock().session
     }
 
-    fn take_pushes(&self) -> Option<mpsc::UnboundedReceiver<pb::Push>> {
+    /// It has no history of writes. `file_state/model_test.rs` has the rules of the newest level.
+    fn level(&self) -> u32 {
+        8
+    }
+
+    fn time_at(&self, moment: std::time::Instant) -> pb::TimeSpec {
+        ClusterClock::default().at(moment)
+    }
+
+    fn notes(&self) -> Notes {
+        Notes::default()
+    }
+
+    fn leasing(&self) -> Option<&dyn Leasing> {
+        None
+    }
+
+    fn working_ahead(&self) -> Option<&dyn WorkingAhead> {
         None
     }
 }

@@ -10,14 +10,14 @@ use crate::{Data, DataConfig, OpenFile, Unsaved, WrittenBy};
 use bytes::Bytes;
 use holdfast_blocks::object::Store;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
+use holdfast_meta::Meta;
 use holdfast_proto::pb;
 use std::sync::Arc;
 
 const BY: WrittenBy = WrittenBy::Call { kill_priv: false, process: UNKNOWN, rest: crate::Rest::None };
 
 /// The data path on plain objects: without a cache on disk, a stage or a format.
-pub fn data<M: MetaApi>(meta: Arc<M>, objects: Store, config: DataConfig) -> Arc<Data<M>> {
+pub fn data(meta: Meta, objects: Store, config: DataConfig) -> Arc<Data> {
     Data::new(meta, objects.into(), config)
 }
 
@@ -30,7 +30,7 @@ pub trait FileCalls {
     async fn flush(&self, file: &OpenFile) -> Result<Option<pb::Attr>, ClientError>;
 }
 
-impl<M: MetaApi> FileCalls for Data<M> {
+impl FileCalls for Data {
     async fn write(&self, file: &OpenFile, offset: u64, bytes: Bytes) -> Result<(), ClientError> {
         self.writer.write(holdfast_meta::MutationContext::NONE, file, Some(offset), bytes.into(), BY).await.map(drop)
     }

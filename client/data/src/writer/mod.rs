@@ -23,7 +23,7 @@ use crate::uploader::Uploader;
 use crate::writers::WrittenBy;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, MutationContext};
+use holdfast_meta::{Meta, MutationContext};
 use holdfast_notes::{Edit, kinds};
 use holdfast_proto::FsErrno;
 use holdfast_proto::limits::FILE_BYTES_MAX;
@@ -56,27 +56,27 @@ fn continuation(by: WrittenBy, end: usize, len: usize) -> Option<Continuation> {
     Continuation::of_rest(rest, || tokio::time::Instant::now().into_std())
 }
 
-pub struct Writer<M> {
-    meta: Arc<M>,
+pub struct Writer {
+    meta: Meta,
     config: Arc<DataConfig>,
-    files: Arc<Files<M>>,
+    files: Arc<Files>,
     slice_ids: Arc<SliceIds>,
     uploader: Arc<Uploader>,
-    committer: Arc<Committer<M>>,
-    flusher: Arc<Flusher<M>>,
+    committer: Arc<Committer>,
+    flusher: Arc<Flusher>,
     pool: BufferPool,
     /// Most bytes that a write takes in one step.
     part_max: u32,
 }
 
-impl<M: MetaApi> Writer<M> {
+impl Writer {
     pub(crate) fn new(
-        files: &Arc<Files<M>>,
+        files: &Arc<Files>,
         config: &Arc<DataConfig>,
         slice_ids: &Arc<SliceIds>,
         uploader: &Arc<Uploader>,
-        committer: &Arc<Committer<M>>,
-        flusher: &Arc<Flusher<M>>,
+        committer: &Arc<Committer>,
+        flusher: &Arc<Flusher>,
     ) -> Self {
         // At least two blocks, so that one can be uploaded while another is written.
         let pool = BufferPool::new(config.buffer_bytes_max.max(2 * config.block_bytes as usize));
@@ -169,7 +169,7 @@ impl<M: MetaApi> Writer<M> {
             let memory = self.memory(cx, part.len).await?;
             cx.check_cancelled()?;
             // Under a lost session, the data shares the fate of what was written before.
-            let session = cx.session.map_or_else(|| SessionId::of(&*self.meta), SessionId::new);
+            let session = cx.session.map_or_else(|| SessionId::of(&self.meta), SessionId::new);
             let in_data = skipped + part.at..skipped + part.at + part.len as usize;
             let progress = appended.and_then(|_| {
                 let (key, len) = (cx.request?.key::<kinds::Appended>(0)?, in_data.end as u64);

@@ -6,16 +6,15 @@
 use super::Writer;
 use crate::session_id::SessionId;
 use holdfast_common::Ino;
-use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use std::ops::Range;
 
-impl<M: MetaApi> Writer<M> {
+impl Writer {
     /// Whether the file has dirty data, and a change that erases this range or none may reach the cluster before it.
     /// `grows`: it may raise the size. Other clients would then read zeros for dirty data behind the committed end.
     pub fn may_overtake(&self, ino: Ino, erased: Option<Range<u64>>, grows: bool) -> bool {
         let Some(inode) = self.files.get(ino).filter(|_| !self.was_short()) else { return false };
-        let session = SessionId::of(&*self.meta);
+        let session = SessionId::of(&self.meta);
         inode.state.lock().may_be_overtaken(session, erased, grows)
     }
 

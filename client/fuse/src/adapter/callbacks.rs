@@ -23,7 +23,6 @@ use fuser::{
     SecurityContext, SetAttr,
 };
 use holdfast_common::HasIno;
-use holdfast_meta::MetaApi;
 use holdfast_proto::lease::covering;
 use holdfast_proto::limits::NAME_BYTES_MAX;
 use holdfast_proto::pb;
@@ -40,7 +39,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
 
-impl<M: MetaApi> Filesystem for Adapter<M> {
+impl Filesystem for Adapter {
     fn init(&mut self, _req: &Request, config: &mut KernelConfig) -> io::Result<()> {
         capabilities::ask(config, self.view.ttl.any() || self.names.is_on(), capabilities::unwanted(&self.vfs));
         self.has_setxattr_ext = config.capabilities().contains(InitFlags::FUSE_SETXATTR_EXT);
@@ -80,7 +79,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let job = Job::from(Footprint::of(Kind::Observes)).giving(|(_, found): &(_, Option<pb::Attr>)| {
             found.map_or(Undelivered::Nothing, |attr| Undelivered::Attr(attr.ino()))
         });
-        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+        let work = move |vfs: Arc<Vfs>, state: Arc<RequestState>| async move {
             let attr = failed_lookups.lookup(&vfs, state.context(), caller, &place).await?;
             if let Some(dir) = attr.filter(|attr| attr.kind() == pb::FileKind::Directory) {
                 moved_dirs.looked_up(&vfs, caller.pid, &place, dir.ino()).await;
@@ -101,7 +100,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         }
         let (caller, ino) = (self.passer_by(req), self.ino(ino));
         let job = Job::from(Needs::Names).giving(|attr: &pb::Attr| Undelivered::Attr(attr.ino()));
-        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+        let work = move |vfs: Arc<Vfs>, state: Arc<RequestState>| async move {
             entries::getattr(&vfs, state.context(), caller, ino, fh).await
         };
         self.run(job, Asked::new(req, "getattr", ino), reply, work, self.replier(req).getattr(ino, View::attr));
@@ -110,7 +109,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     fn statx(&self, req: &Request, ino: INodeNo, _fh: Option<FileHandle>, _mask: fuser::StatxMask, reply: ReplyStatx) {
         let (caller, ino) = (self.passer_by(req), self.ino(ino));
         let job = Job::from(Needs::Names).giving(|attr: &pb::Attr| Undelivered::Attr(attr.ino()));
-        let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.getattr(caller, ino).await };
+        let work = move |vfs: Arc<Vfs>, _| async move { vfs.getattr(caller, ino).await };
         self.run(job, Asked::new(req, "getattr", ino), reply, work, self.replier(req).getattr(ino, View::statx));
     }
 
@@ -132,7 +131,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let set = SetattrRequest { mode, uid, gid, size, atime, mtime, by_handle, lacks_fsetid };
         let caller = with_checked_group(caller, ino, &set);
         let footprint = Footprint { handles: [fh.map(|fh| Fh(fh.0)), None], ..Footprint::of(Kind::ChangesInode) };
-        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+        let work = move |vfs: Arc<Vfs>, state: Arc<RequestState>| async move {
             let change = |caller| vfs.setattr(state.context(), caller, ino, guests::for_cluster(&set));
             as_allowed(&vfs, caller, Judged::Inode(ino), change).await.inspect(|attr| guests::changed(&set, attr))
         };
@@ -142,7 +141,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     fn readlink(&self, req: &Request, ino: INodeNo, reply: ReplyData) {
         let (caller, ino) = (self.caller(req), self.ino(ino));
         let done = |_: View, reply: ReplyData, target: Bytes| reply.data(&target);
-        let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.readlink(caller, ino).await };
+        let work = move |vfs: Arc<Vfs>, _| async move { vfs.readlink(caller, ino).await };
         self.run(Needs::Names, Asked::new(req, "readlink", ino), reply, work, done);
     }
 
@@ -163,7 +162,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
             (self.maker(req, owner), self.ino(parent), bytes(name), reply::asked_node(kind, mode, umask));
         let named = name.clone();
         let maker = self.with_group(caller, owner);
-        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+        let work = move |vfs: Arc<Vfs>, state: Arc<RequestState>| async move {
             vfs.mknod(state.context(), maker, parent, name, asked, rdev)
                 .await
                 .inspect(|attr| guests::made(&caller, parent, attr))
@@ -186,7 +185,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let (caller, parent, name, asked) =
             (self.maker(req, owner), self.ino(parent), bytes(name), reply::asked_mode(mode, umask));
         let moved_dirs = self.moved_dirs.clone();
-        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+        let work = move |vfs: Arc<Vfs>, state: Arc<RequestState>| async move {
             let attr = vfs.mkdir(state.context(), caller, parent, name.clone(), asked).await?;
             guests::made(&caller, parent, &attr);
             moved_dirs.record(&NameInDir { parent, name }, attr.ino());
@@ -197,7 +196,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
 
     fn unlink(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (caller, parent, name) = (self.caller(req), self.ino(parent), bytes(name));
-        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+        let work = move |vfs: Arc<Vfs>, state: Arc<RequestState>| async move {
             let at = [NameInDir { parent, name }];
             as_allowed(&vfs, caller, Judged::Names(&at), |caller| {
                 vfs.unlink(state.context(), caller, at[0].clone(), None)
@@ -209,7 +208,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
 
     fn rmdir(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (caller, parent, name) = (self.caller(req), self.ino(parent), bytes(name));
-        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+        let work = move |vfs: Arc<Vfs>, state: Arc<RequestState>| async move {
             let at = [NameInDir { parent, name }];
             as_allowed(&vfs, caller, Judged::Names(&at), |caller| {
                 vfs.rmdir(state.context(), caller, parent, at[0].name.clone())
@@ -231,7 +230,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     ) {
         let (caller, parent, name, target) =
             (self.maker(req, owner), self.ino(parent), bytes(name), bytes(target.as_os_str()));
-        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+        let work = move |vfs: Arc<Vfs>, state: Arc<RequestState>| async move {
             vfs.symlink(state.context(), caller, parent, name, target)
                 .await
                 .inspect(|attr| guests::made(&caller, parent, attr))
@@ -256,7 +255,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let (flags, parent) = (flags.bits(), from.parent);
         let moved_dirs = self.moved_dirs.clone();
         let names = self.names.clone();
-        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+        let work = move |vfs: Arc<Vfs>, state: Arc<RequestState>| async move {
             let rename = |caller| vfs.rename(state.context(), caller, from.clone(), to.clone(), flags, None);
             as_allowed(&vfs, caller, Judged::Names(&[from.clone(), to.clone()]), rename).await?;
             moved_dirs.renamed(&from, &to, flags & libc::RENAME_EXCHANGE != 0);
@@ -270,7 +269,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let (caller, ino, parent, name) = (self.caller(req), self.ino(ino), self.ino(newparent), bytes(newname));
         let (names, named) = (self.names.clone(), name.clone());
         let job = Job::from(Needs::Names).giving(|(attr, _): &(pb::Attr, _)| Undelivered::Attr(attr.ino()));
-        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+        let work = move |vfs: Arc<Vfs>, state: Arc<RequestState>| async move {
             let attr = vfs.link(state.context(), caller, ino, parent, name).await?;
             if covering(&attr) == 0 {
                 names.linked(ino, |dir| vfs.meta().has_lease(dir.get())).await;
@@ -286,7 +285,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let (caller, ino, access) = (self.passer_by(req), self.ino(ino), Access::of_flags(flags.0));
         let names = self.names.clone();
         let job = Job::from(Footprint::of(Kind::Opens)).giving(|opened: &Opened| Undelivered::Handle(opened.fh));
-        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+        let work = move |vfs: Arc<Vfs>, state: Arc<RequestState>| async move {
             entries::open(&vfs, state.context(), &names, caller, ino, access).await
         };
         let done = move |_: View, reply: ReplyOpen, opened: Opened| {
@@ -317,7 +316,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let named = name.clone();
         let job = Job::from(Needs::Names).giving(|(_, opened, _): &(_, Opened, _)| Undelivered::Handle(opened.fh));
         let maker = self.with_group(caller, owner);
-        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+        let work = move |vfs: Arc<Vfs>, state: Arc<RequestState>| async move {
             let (attr, opened) = vfs.create(state.context(), maker, parent, name, asked, flags.0).await?;
             guests::made(&caller, parent, &attr);
             let is_cached = vfs.may_cache_created(&attr);
@@ -346,7 +345,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let transfer = Transfer { fh: Fh(fh.0), offset, thread: req.pid(), route };
         let keeps_atime = Access::of_flags(flags.0).keeps_atime;
         let job = Job::new(Needs::Data, Footprint::through(Kind::Reads, transfer.fh));
-        let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.read(transfer, size, keeps_atime).await };
+        let work = move |vfs: Arc<Vfs>, _| async move { vfs.read(transfer, size, keeps_atime).await };
         self.run(job, Asked::new(req, "read", self.ino(ino)), reply, work, View::data);
     }
 
@@ -378,7 +377,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let kind = if route == Route::Mapping { Kind::WritesBack } else { Kind::ChangesInode };
         let job = Job::new(Needs::Data, Footprint::through(kind, transfer.fh));
         Payload::lend(data, |data| {
-            let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+            let work = move |vfs: Arc<Vfs>, state: Arc<RequestState>| async move {
                 let _admitted = admitted;
                 vfs.write(state.context(), transfer, mode, data, unprivileged).await
             };
@@ -392,15 +391,14 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         self.vfs.begin_close(fh, req.pid());
         let closing = self.vfs.closing(fh, owner, req.pid());
         let footprint = Footprint::through(Kind::Closes(closing), fh);
-        let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.close(closing).await };
+        let work = move |vfs: Arc<Vfs>, _| async move { vfs.close(closing).await };
         self.run_commit(footprint, Asked::new(req, "flush", self.ino(ino)), reply, work, View::empty);
     }
 
     fn fsync(&self, req: &Request, ino: INodeNo, fh: FileHandle, _datasync: bool, reply: ReplyEmpty) {
         let fh = Fh(fh.0);
         let footprint = Footprint::through(Kind::Observes, fh);
-        let work =
-            move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move { vfs.fsync(state.context(), fh).await };
+        let work = move |vfs: Arc<Vfs>, state: Arc<RequestState>| async move { vfs.fsync(state.context(), fh).await };
         self.run_commit(footprint, Asked::new(req, "fsync", self.ino(ino)), reply, work, View::empty);
     }
 
@@ -416,7 +414,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     ) {
         let fh = Fh(fh.0);
         let job = Job::new(Needs::Data, Footprint::through(Kind::Releases, fh));
-        let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.release(fh).await };
+        let work = move |vfs: Arc<Vfs>, _| async move { vfs.release(fh).await };
         self.run(job, Asked::new(req, "release", self.ino(ino)), reply, work, View::empty);
     }
 
@@ -432,7 +430,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         reply: ReplyLock,
     ) {
         let lock = RawLock { fh, owner, start, end, typ, pid: 0, kind: LockKind::Range }.request();
-        let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.get_lock(lock).await };
+        let work = move |vfs: Arc<Vfs>, _| async move { vfs.get_lock(lock).await };
         self.run(Needs::Names, Asked::new(req, "get_lock", self.ino(ino)), reply, work, View::lock);
     }
 
@@ -472,7 +470,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     fn opendir(&self, req: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
         let (caller, ino, access) = (self.passer_by(req), self.ino(ino), Access::of_flags(flags.0));
         let job = Job::from(Footprint::of(Kind::Opens)).giving(|fh| Undelivered::Handle(*fh));
-        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+        let work = move |vfs: Arc<Vfs>, state: Arc<RequestState>| async move {
             vfs.opendir(state.context(), caller, ino, access).await
         };
         let done = |_: View, reply: ReplyOpen, fh: Fh| reply.opened(FileHandle(fh.0), FopenFlags::empty());
@@ -482,7 +480,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     fn readdir(&self, req: &Request, ino: INodeNo, fh: FileHandle, offset: u64, reply: ReplyDirectory) {
         let (caller, fh, map) = (self.passer_by(req), Fh(fh.0), self.view.map);
         let (reply, listing) = Listing::pair(reply);
-        let work = move |vfs: Arc<Vfs<M>>, _| async move {
+        let work = move |vfs: Arc<Vfs>, _| async move {
             let mut fill = |item: &DirItem| {
                 let kind = reply::file_type(item.kind);
                 listing.add(|reply| reply.add(map.to_kernel(item.ino), item.next, kind, OsStr::from_bytes(&item.name)))
@@ -499,7 +497,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let page = Page::new(self.vfs.clone(), self.names.clone(), self.view, req.pid(), dir, reply);
         let (reply, listing) = Listing::pair(page);
         let moved_dirs = self.moved_dirs.clone();
-        let work = move |vfs: Arc<Vfs<M>>, _| async move {
+        let work = move |vfs: Arc<Vfs>, _| async move {
             vfs.readdir(caller, fh, offset, &mut |item| listing.add(|page| page.add(item, &moved_dirs))).await
         };
         self.run(Needs::Names, Asked::new(req, "readdirplus", dir), reply, work, |_, reply, ()| reply.send(Page::send));
@@ -515,12 +513,12 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let fh = Fh(fh.0);
         let footprint = Footprint::of(Kind::Observes);
         let work =
-            move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move { vfs.fsync_dir(state.context(), fh).await };
+            move |vfs: Arc<Vfs>, state: Arc<RequestState>| async move { vfs.fsync_dir(state.context(), fh).await };
         self.run(footprint, Asked::new(req, "fsyncdir", self.ino(ino)), reply, work, View::empty);
     }
 
     fn syncfs(&self, req: &Request, ino: INodeNo, reply: ReplyEmpty) {
-        let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.syncfs().await };
+        let work = move |vfs: Arc<Vfs>, _| async move { vfs.syncfs().await };
         self.run_commit(
             Footprint::of(Kind::Observes),
             Asked::new(req, "syncfs", self.ino(ino)),
@@ -539,7 +537,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
             reply.statfs(blocks, blocks_free, blocks_free, inodes, inodes_free, block_bytes, name_max, block_bytes);
         };
         let ino = self.ino(ino);
-        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+        let work = move |vfs: Arc<Vfs>, state: Arc<RequestState>| async move {
             vfs.statfs(state.context(), caller, ino).await
         };
         self.run(Needs::Names, Asked::new(req, "statfs", ino), reply, work, done);
@@ -547,7 +545,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
 
     fn access(&self, req: &Request, ino: INodeNo, mask: fuser::AccessFlags, reply: ReplyEmpty) {
         let (caller, ino, wanted) = (self.caller(req), self.ino(ino), mask.bits() as u32);
-        let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.access(caller, ino, wanted).await };
+        let work = move |vfs: Arc<Vfs>, _| async move { vfs.access(caller, ino, wanted).await };
         self.run(Needs::Names, Asked::new(req, "access", ino), reply, work, View::empty);
     }
 
@@ -592,7 +590,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
             Some(false) => AclChange::KeepsSetGid,
             None => AclChange::Unchecked,
         };
-        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+        let work = move |vfs: Arc<Vfs>, state: Arc<RequestState>| async move {
             let set = |caller| {
                 vfs.set_xattr(
                     state.context(),
@@ -616,7 +614,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let caller = if name.as_bytes().starts_with(b"trusted.") { self.caller(req) } else { self.passer_by(req) };
         let (ino, name) = (self.ino(ino), bytes(name));
         let asked = name.clone();
-        let work = move |vfs: Arc<Vfs<M>>, _| async move {
+        let work = move |vfs: Arc<Vfs>, _| async move {
             vfs.get_xattr(caller, ino, name.clone()).await.map_err(|error| xattr::failure(&name, error))
         };
         let done = move |view: View, reply: ReplyXattr, value: Bytes| {
@@ -627,7 +625,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
 
     fn listxattr(&self, req: &Request, ino: INodeNo, size: u32, reply: ReplyXattr) {
         let (caller, ino) = (self.caller(req), self.ino(ino));
-        let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.list_xattr(caller, ino).await };
+        let work = move |vfs: Arc<Vfs>, _| async move { vfs.list_xattr(caller, ino).await };
         let done = move |_: View, reply: ReplyXattr, names: Vec<u8>| xattr::reply(reply, size, &names);
         self.run(Needs::Names, Asked::new(req, "listxattr", ino), reply, work, done);
     }
@@ -638,7 +636,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         }
         let (caller, ino, name) = (self.caller(req), self.ino(ino), bytes(name));
         let footprint = Footprint::of(Kind::ChangesInode);
-        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+        let work = move |vfs: Arc<Vfs>, state: Arc<RequestState>| async move {
             as_allowed(&vfs, caller, Judged::Inode(ino), |caller| {
                 vfs.remove_xattr(state.context(), caller, ino, name.clone())
             })
@@ -659,7 +657,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     ) {
         let (caller, fh, mode) = (self.caller(req), Fh(fh.0), mode.bits() as u32);
         let job = Job::new(Needs::Data, Footprint::through(Kind::ChangesInode, fh));
-        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+        let work = move |vfs: Arc<Vfs>, state: Arc<RequestState>| async move {
             vfs.fallocate(state.context(), caller, fh, at, len, mode).await
         };
         self.run(job, Asked::new(req, "fallocate", self.ino(ino)), reply, work, View::empty);
@@ -676,7 +674,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
     ) {
         let (caller, fh, seek) = (self.caller(req), Fh(fh.0), space::seek(whence));
         let job = Job::new(Needs::Data, Footprint::through(Kind::Observes, fh));
-        let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.lseek(caller, fh, offset, seek).await };
+        let work = move |vfs: Arc<Vfs>, _| async move { vfs.lseek(caller, fh, offset, seek).await };
         self.run(job, Asked::new(req, "lseek", self.ino(ino)), reply, work, space::offset);
     }
 
@@ -712,7 +710,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
             (self.maker(req, owner), self.ino(parent), reply::asked_node(FileType::RegularFile, mode, umask));
         let job = Job::from(Needs::Names).giving(|(_, opened): &(_, Opened)| Undelivered::Handle(opened.fh));
         let maker = self.with_group(caller, owner);
-        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+        let work = move |vfs: Arc<Vfs>, state: Arc<RequestState>| async move {
             vfs.tmpfile(state.context(), maker, parent, asked, flags.0)
                 .await
                 .inspect(|(attr, _)| guests::made(&caller, parent, attr))
@@ -743,7 +741,7 @@ impl<M: MetaApi> Filesystem for Adapter<M> {
         let caller = self.caller(req);
         let (from, to) = (Spot { fh: Fh(fh_in.0), offset: offset_in }, Spot { fh: Fh(fh_out.0), offset: offset_out });
         let footprint = Footprint { handles: [Some(from.fh), Some(to.fh)], ..Footprint::of(Kind::ChangesInode) };
-        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+        let work = move |vfs: Arc<Vfs>, state: Arc<RequestState>| async move {
             let len = space::copy_len(len, flags)?;
             vfs.copy_file_range(state.context(), caller, from, to, len).await
         };

@@ -5,7 +5,6 @@
 
 use crate::time_limits;
 use fuser::{InitFlags, KernelConfig};
-use holdfast_meta::MetaApi;
 use holdfast_vfs::Vfs;
 
 /// Largest request, and how far the kernel may read ahead, bytes.
@@ -18,7 +17,7 @@ const CONGESTED_FROM: u16 = 192;
 
 /// The features that this mount does without. The kernel handles the locks of a past state by itself, among the
 /// programs of its machine.
-pub(super) fn unwanted(vfs: &Vfs<impl MetaApi>) -> InitFlags {
+pub(super) fn unwanted(vfs: &Vfs) -> InitFlags {
     let mut unwanted = InitFlags::empty();
     unwanted.set(InitFlags::FUSE_POSIX_LOCKS | InitFlags::FUSE_FLOCK_LOCKS, vfs.meta().is_frozen());
     unwanted.set(InitFlags::FUSE_POSIX_ACL, !vfs.options().acls);

@@ -7,7 +7,6 @@ use super::view::View;
 use super::xattr;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use holdfast_proto::pb::control_reply::Answer;
 use holdfast_proto::pb::control_request::Ask;
 use holdfast_proto::{FsErrno, pb};
@@ -15,8 +14,8 @@ use holdfast_vfs::{Caller, Fh, RequestContext, Vfs};
 use std::sync::Arc;
 
 /// One request whose proofs are checked.
-pub(super) struct Command<'a, M: MetaApi> {
-    pub vfs: &'a Arc<Vfs<M>>,
+pub(super) struct Command<'a> {
+    pub vfs: &'a Arc<Vfs>,
     pub cx: RequestContext<'a>,
     pub view: View,
     pub caller: Caller,
@@ -27,7 +26,7 @@ pub(super) struct Command<'a, M: MetaApi> {
     pub source: Option<Ino>,
 }
 
-impl<M: MetaApi> Command<'_, M> {
+impl Command<'_> {
     pub async fn serve(&self, ask: Ask) -> Result<Answer, ClientError> {
         let Command { vfs, cx, caller, ino, fh, .. } = *self;
         if matches!(ask, Ask::Info(_) | Ask::Compact(_) | Ask::Cached(_)) {

@@ -9,7 +9,7 @@ use fuser::{Errno, ReplyDirectoryPlus, ReplyEntry};
 use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_common::{HasIno, Ino};
-use holdfast_meta::{MetaApi, NameCache};
+use holdfast_meta::NameCache;
 use holdfast_proto::pb;
 use holdfast_vfs::{Access, Caller, DirItem, Fh, NameInDir, Opened, RequestContext, Vfs};
 use std::fmt;
@@ -19,18 +19,18 @@ use std::sync::{Arc, Weak};
 const CACHED_MAX: usize = 1_024;
 
 /// What the kernel caches under leases: names, and the attributes of open files.
-pub struct Recalls<M: MetaApi> {
+pub struct Recalls {
     pub names: names::Recalls,
-    pub vfs: Weak<Vfs<M>>,
+    pub vfs: Weak<Vfs>,
 }
 
-impl<M: MetaApi> fmt::Debug for Recalls<M> {
+impl fmt::Debug for Recalls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.names.fmt(f)
     }
 }
 
-impl<M: MetaApi> NameCache for Recalls<M> {
+impl NameCache for Recalls {
     fn recalled(&self, dirs: &[u64]) -> Option<BoxFuture<'static, ()>> {
         self.vfs.upgrade().inspect(|vfs| vfs.lease_is_recalled());
         self.names.recalled(dirs)
@@ -41,14 +41,14 @@ impl<M: MetaApi> NameCache for Recalls<M> {
 ///
 /// Programs reach a directory also without a lookup: as the mount's root, as a working directory, or by a descriptor.
 /// So the kernel may cache the attributes of a directory only under a lease, and a recall waits until they expire.
-pub(super) struct Replier<M: MetaApi> {
-    pub vfs: Arc<Vfs<M>>,
+pub(super) struct Replier {
+    pub vfs: Arc<Vfs>,
     pub names: Arc<KernelNames>,
     pub failed_lookups: Arc<FailedLookups>,
     pub thread: u32,
 }
 
-impl<M: MetaApi> Replier<M> {
+impl Replier {
     pub fn lookup(&self, view: View, reply: ReplyEntry, place: &NameInDir, found: Option<pb::Attr>) {
         match found {
             Some(attr) if self.failed_lookups.is_deferred(attr.ino()) => view.entry_with(reply, attr, false),
@@ -79,11 +79,7 @@ impl<M: MetaApi> Replier<M> {
     }
 
     /// Returns the function that replies. Call it before the query: a later lease may not cover the answer.
-    pub fn getattr<R>(
-        self,
-        ino: Ino,
-        send: fn(View, R, pb::Attr),
-    ) -> impl FnOnce(View, R, pb::Attr) + Send + use<M, R> {
+    pub fn getattr<R>(self, ino: Ino, send: fn(View, R, pb::Attr)) -> impl FnOnce(View, R, pb::Attr) + Send + use<R> {
         self.vfs.kernel_dropped_acls(ino);
         let was_leased = self.vfs.meta().has_lease(ino.get());
         move |view, reply, attr| {
@@ -107,8 +103,8 @@ impl<M: MetaApi> Replier<M> {
 }
 
 /// Opens a file. If that moves its access time, the kernel forgets the old one, which may have come with a listing.
-pub async fn open<M: MetaApi>(
-    vfs: &Vfs<M>,
+pub async fn open(
+    vfs: &Vfs,
     cx: RequestContext<'_>,
     names: &KernelNames,
     caller: Caller,
@@ -122,8 +118,8 @@ pub async fn open<M: MetaApi>(
     Ok(opened)
 }
 
-pub async fn getattr<M: MetaApi>(
-    vfs: &Vfs<M>,
+pub async fn getattr(
+    vfs: &Vfs,
     cx: RequestContext<'_>,
     caller: Caller,
     ino: Ino,
@@ -137,8 +133,8 @@ pub async fn getattr<M: MetaApi>(
 }
 
 /// A part of a listing, with attributes (readdirplus).
-pub struct Page<M: MetaApi> {
-    vfs: Arc<Vfs<M>>,
+pub struct Page {
+    vfs: Arc<Vfs>,
     names: Arc<KernelNames>,
     view: View,
     thread: u32,
@@ -149,15 +145,15 @@ pub struct Page<M: MetaApi> {
     count: usize,
 }
 
-impl<M: MetaApi> Page<M> {
+impl Page {
     pub fn new(
-        vfs: Arc<Vfs<M>>,
+        vfs: Arc<Vfs>,
         names: Arc<KernelNames>,
         view: View,
         thread: u32,
         dir: Ino,
         reply: ReplyDirectoryPlus,
-    ) -> Page<M> {
+    ) -> Page {
         Page { vfs, names, view, thread, dir, reply, sending: None, count: 0 }
     }
 
@@ -187,7 +183,7 @@ impl<M: MetaApi> Page<M> {
     }
 }
 
-impl<M: MetaApi> Refuse for Page<M> {
+impl Refuse for Page {
     fn refuse(self, errno: Errno) {
         self.reply.error(errno);
     }

@@ -12,7 +12,6 @@
 use super::call::Asked;
 use holdfast_common::error::ClientError;
 use holdfast_common::{HasIno, Ino};
-use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::{Caller, NameInDir, RequestContext, Vfs, linux};
 use parking_lot::Mutex;
@@ -59,9 +58,9 @@ impl FailedLookups {
     }
 
     /// `Vfs::lookup_for_kernel`. The kernel must not cache the attributes of an inode that `is_deferred`.
-    pub async fn lookup<M: MetaApi>(
+    pub async fn lookup(
         &self,
-        vfs: &Vfs<M>,
+        vfs: &Vfs,
         cx: RequestContext<'_>,
         caller: Caller,
         place: &NameInDir,
@@ -85,9 +84,9 @@ impl FailedLookups {
     }
 
     /// Returns the attributes for the reply, or EACCES if the name is absent or a symbolic link.
-    async fn defer<M: MetaApi>(
+    async fn defer(
         &self,
-        vfs: &Vfs<M>,
+        vfs: &Vfs,
         cx: RequestContext<'_>,
         caller: Caller,
         place: &NameInDir,

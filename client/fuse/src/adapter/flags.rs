@@ -8,7 +8,6 @@ use super::view::View;
 use fuser::{Errno, ReplyIoctl, Request};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use holdfast_proto::xattr::mark;
 use holdfast_vfs::process::{self, Status};
@@ -53,8 +52,8 @@ fn capabilities(thread: u32) -> Option<u64> {
 }
 
 /// A caller that /proc does not show has no capability.
-async fn set_checked<M: MetaApi>(
-    vfs: &Vfs<M>,
+async fn set_checked(
+    vfs: &Vfs,
     cx: RequestContext<'_>,
     caller: Caller,
     ino: Ino,
@@ -77,7 +76,7 @@ async fn set_checked<M: MetaApi>(
     vfs.set_flags(cx, caller, ino, marks).await
 }
 
-impl<M: MetaApi> Adapter<M> {
+impl Adapter {
     pub(super) fn answer_flags(
         &self,
         request: &Request,
@@ -93,7 +92,7 @@ impl<M: MetaApi> Adapter<M> {
                 answer.resize(out_size as usize, 0);
                 reply.ioctl(0, &answer);
             };
-            let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.flags(caller, ino).await };
+            let work = move |vfs: Arc<Vfs>, _| async move { vfs.flags(caller, ino).await };
             return self.run(Needs::Names, asked, reply, work, done);
         }
         let Some((flags, rest)) = question.split_first_chunk() else { return reply.error(Errno::EINVAL) };
@@ -102,7 +101,7 @@ impl<M: MetaApi> Adapter<M> {
             return reply.error(Errno::EOPNOTSUPP);
         }
         let marks = translated(flags, bits, MARKS);
-        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+        let work = move |vfs: Arc<Vfs>, state: Arc<RequestState>| async move {
             let unchanged = vfs.flags(caller, ino).await? & !translated(u32::MAX, bits, MARKS);
             set_checked(&vfs, state.context(), caller, ino, marks | unchanged).await
         };

@@ -11,7 +11,6 @@ use super::visibility;
 use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
 use holdfast_common::{HasIno, Ino};
-use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::{Caller, NameInDir, Owners, SetattrRequest, Vfs};
 use parking_lot::Mutex;
@@ -86,8 +85,8 @@ pub(super) enum Judged<'a> {
 }
 
 /// Does a request that the kernel has checked. It is never for an ioctl.
-pub(super) async fn as_allowed<M: MetaApi, T, F: Future<Output = Result<T, ClientError>>>(
-    vfs: &Vfs<M>,
+pub(super) async fn as_allowed<T, F: Future<Output = Result<T, ClientError>>>(
+    vfs: &Vfs,
     caller: Caller,
     judged: Judged<'_>,
     work: impl Fn(Caller) -> F,

@@ -13,7 +13,6 @@ use crate::control;
 use crate::control::requests::{Permit, Source, proofs_for};
 use fuser::{Errno, ReplyIoctl, Request};
 use holdfast_common::Ino;
-use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use holdfast_proto::pb::control_reply::Answer;
 use holdfast_proto::pb::control_request::Ask;
@@ -22,7 +21,7 @@ use holdfast_vfs::{Fh, RequestState, Vfs};
 use prost::Message;
 use std::sync::Arc;
 
-impl<M: MetaApi> Adapter<M> {
+impl Adapter {
     pub(super) fn answer_ioctl(&self, request: &Request, ioctl: Ioctl<'_>, reply: ReplyIoctl) {
         let Ioctl { ino, fh, command, question, .. } = ioctl;
         if let Some(interface) = flags::interface_of(command) {
@@ -89,14 +88,14 @@ impl<M: MetaApi> Adapter<M> {
         let caller = self.caller(asked.request);
         let ino = asked.ino;
         let view = self.view;
-        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+        let work = move |vfs: Arc<Vfs>, state: Arc<RequestState>| async move {
             Command { vfs: &vfs, cx: state.context(), view, caller, ino, fh, source }.serve(ask).await
         };
         self.run(job, asked, reply, work, self.sender(fh));
     }
 
     /// Replies with the first page of an answer.
-    fn sender(&self, fh: Fh) -> impl FnOnce(View, ReplyIoctl, Answer) + Send + use<M> {
+    fn sender(&self, fh: Fh) -> impl FnOnce(View, ReplyIoctl, Answer) + Send + use<> {
         let long_replies = self.long_replies.clone();
         move |_, reply, answer| {
             let encoded = pb::ControlReply { answer: Some(answer) }.encode_to_vec();

@@ -7,7 +7,6 @@ use super::{Adapter, Refuse, refuse, repeats};
 use fuser::Errno;
 use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use holdfast_vfs::abandoned::{Footprint, Kind};
 use holdfast_vfs::interrupt::Waiter;
@@ -77,14 +76,14 @@ impl<R: Refuse> Refuse for Listing<R> {
     }
 }
 
-impl<M: MetaApi> Adapter<M> {
+impl Adapter {
     /// Runs `work`, then replies: with `done` on success, else with the errno.
     pub(super) fn run<T, R, F>(
         &self,
         job: impl Into<Job<T>>,
         asked: Asked<'_>,
         reply: R,
-        work: impl FnOnce(Arc<Vfs<M>>, Arc<RequestState>) -> F,
+        work: impl FnOnce(Arc<Vfs>, Arc<RequestState>) -> F,
         done: impl FnOnce(View, R, T) + Send + 'static,
     ) where
         T: Send + 'static,
@@ -134,7 +133,7 @@ impl<M: MetaApi> Adapter<M> {
         footprint: Footprint,
         asked: Asked<'_>,
         reply: R,
-        work: impl FnOnce(Arc<Vfs<M>>, Arc<RequestState>) -> F,
+        work: impl FnOnce(Arc<Vfs>, Arc<RequestState>) -> F,
         done: impl FnOnce(View, R, T) + Send + 'static,
     ) {
         self.run(footprint, asked, reply, |vfs, state| self.runtimes.with_data_tasks(work(vfs, state)), done);

@@ -7,7 +7,6 @@ use super::job::Job;
 use super::view::View;
 use fuser::{FileHandle, LockType, ReplyEmpty, ReplyLock, Request};
 use holdfast_common::Ino;
-use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use holdfast_vfs::abandoned::{Footprint, Kind};
 use holdfast_vfs::locks::{LockKind, LockRequest};
@@ -38,13 +37,13 @@ impl RawLock {
     }
 }
 
-impl<M: MetaApi> Adapter<M> {
+impl Adapter {
     /// Runs on the runtime for data: an unlock first commits what was written under the lock.
     pub(super) fn set_lock(&self, asked: (&Request, Ino), lock: RawLock, waits: bool, reply: ReplyEmpty) {
         let lock = lock.request();
         let (request, ino) = asked;
         let caller = self.passer_by(request);
-        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+        let work = move |vfs: Arc<Vfs>, state: Arc<RequestState>| async move {
             vfs.set_lock(state.context(), caller, lock, waits).await
         };
         // A write under the lock must not follow its end.

@@ -61,7 +61,6 @@ use fuser::{
 use fuser::{ReplyCopyFileRange, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use holdfast_notes::Found;
 use holdfast_proto::pb;
 use holdfast_vfs::interrupt::Interrupts;
@@ -73,8 +72,8 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 /// The filesystem as fuser sees it.
-pub struct Adapter<M: MetaApi> {
-    pub(super) vfs: Arc<Vfs<M>>,
+pub struct Adapter {
+    pub(super) vfs: Arc<Vfs>,
     pub(super) runtimes: Runtimes,
     pub(super) view: View,
     /// The kernel's cache of names.
@@ -109,8 +108,8 @@ macro_rules! refuse {
 refuse!(ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl);
 refuse!(ReplyCopyFileRange, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr);
 
-impl<M: MetaApi> Adapter<M> {
-    pub fn new(vfs: Arc<Vfs<M>>, runtimes: Runtimes, view: View, ended: oneshot::Sender<()>) -> Self {
+impl Adapter {
+    pub fn new(vfs: Arc<Vfs>, runtimes: Runtimes, view: View, ended: oneshot::Sender<()>) -> Self {
         visibility::log_limits();
         if visibility::hidden_by_proc().is_some() {
             idmap::remember_owners();
@@ -156,13 +155,13 @@ impl<M: MetaApi> Adapter<M> {
     }
 
     /// Replies with attributes that last as long as `Attributes::may_cache_attr` allows.
-    fn with_lifetime<R>(&self, done: fn(View, R, pb::Attr)) -> impl FnOnce(View, R, pb::Attr) + Send + use<M, R> {
+    fn with_lifetime<R>(&self, done: fn(View, R, pb::Attr)) -> impl FnOnce(View, R, pb::Attr) + Send + use<R> {
         let vfs = self.vfs.clone();
         move |view, reply, attr| done(view.of_attr(&vfs, &attr), reply, attr)
     }
 
     /// What is needed to reply to this request with attributes that the kernel may cache.
-    fn replier(&self, req: &Request) -> entries::Replier<M> {
+    fn replier(&self, req: &Request) -> entries::Replier {
         entries::Replier {
             vfs: self.vfs.clone(),
             names: self.names.clone(),

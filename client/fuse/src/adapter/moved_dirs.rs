@@ -12,7 +12,6 @@
 use bytes::Bytes;
 use holdfast_common::Ino;
 use holdfast_common::lru::Lru;
-use holdfast_meta::MetaApi;
 use holdfast_vfs::process::system_call::SystemCall;
 use holdfast_vfs::{NameInDir, Vfs};
 use parking_lot::Mutex;
@@ -69,14 +68,14 @@ impl MovedDirs {
     }
 
     /// Call it before the reply to a lookup that has found a directory.
-    pub(crate) async fn looked_up<M: MetaApi>(&self, vfs: &Vfs<M>, thread: u32, place: &NameInDir, ino: Ino) {
+    pub(crate) async fn looked_up(&self, vfs: &Vfs, thread: u32, place: &NameInDir, ino: Ino) {
         if let Some(old) = self.record(place, ino).filter(|old| old.parent != place.parent) {
             Box::pin(drop_old_name(vfs, thread, &old)).await;
         }
     }
 }
 
-async fn drop_old_name<M: MetaApi>(vfs: &Vfs<M>, thread: u32, old: &NameInDir) {
+async fn drop_old_name(vfs: &Vfs, thread: u32, old: &NameInDir) {
     let Some(kernel) = vfs.kernel() else { return };
     // Any other call moves the name, together with what is mounted below it.
     let call = timeout(TIMEOUT, vfs.callers().system_call(thread)).await.ok().flatten();

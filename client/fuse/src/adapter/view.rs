@@ -6,7 +6,6 @@ use bytes::Bytes;
 use fuser::{Errno, FileAttr, FileHandle, FopenFlags, Generation, INodeNo, StatxAttr};
 use fuser::{ReplyAttr, ReplyCreate, ReplyData, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyStatx};
 use holdfast_common::HasIno;
-use holdfast_meta::MetaApi;
 use holdfast_proto::{pb, stat};
 use holdfast_vfs::ids::IdMap;
 use holdfast_vfs::{DirItem, Opened, Vfs, internal, mappings};
@@ -84,7 +83,7 @@ impl View {
     }
 
     /// For a reply that has only these attributes.
-    pub(super) fn of_attr<M: MetaApi>(self, vfs: &Vfs<M>, attr: &pb::Attr) -> View {
+    pub(super) fn of_attr(self, vfs: &Vfs, attr: &pb::Attr) -> View {
         let attr = if self.ttl.attr.is_zero() || !vfs.may_cache_attr(attr) { Duration::ZERO } else { self.ttl.attr };
         View { ttl: CacheTtl { attr, ..self.ttl }, ..self }
     }

@@ -9,7 +9,6 @@ use crate::adapter::solo::READERS_COUNT;
 use crate::adapter::sync_flag::SyncFlag;
 use fuser::{Handshake, InitFlags, Session, Version};
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use holdfast_notes::{Found, Parcel, kinds};
 use holdfast_vfs::{Device, Vfs};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -32,7 +31,7 @@ pub struct Threads {
 }
 
 impl Threads {
-    pub(super) fn of<M: MetaApi>(adapter: &Adapter<M>) -> Threads {
+    pub(super) fn of(adapter: &Adapter) -> Threads {
         Threads {
             gate: adapter.gate.clone(),
             runtimes: adapter.runtimes.clone(),
@@ -103,8 +102,8 @@ pub fn check(found: &Found, parcel: Option<&Found>) -> Result<kinds::Connection,
 ///
 /// # Errors
 /// As `check`, or no thread can be started.
-pub fn resume<M: MetaApi>(
-    vfs: &Arc<Vfs<M>>,
+pub fn resume(
+    vfs: &Arc<Vfs>,
     runtimes: Runtimes,
     config: &MountConfig,
     fuse: OwnedFd,
@@ -122,7 +121,7 @@ pub fn resume<M: MetaApi>(
     let mut adapter = adapter.after(found, parcel);
     adapter.has_setxattr_ext = handshake.negotiated.contains(InitFlags::FUSE_SETXATTR_EXT);
     let threads = Threads::of(&adapter);
-    let first = |session: &Session<Adapter<M>>| {
+    let first = |session: &Session<Adapter>| {
         first();
         let resent = if resends(&connection) { session.notifier().resend() } else { Ok(()) };
         // After an unmount, there is still data to save.

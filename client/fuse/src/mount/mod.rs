@@ -29,7 +29,6 @@ use crate::table::{self, SUBTYPE};
 use fuser::{BackgroundSession, Config, InitFlags, MountOption, Session, SessionACL};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::printable::AsPrintable;
-use holdfast_meta::MetaApi;
 use holdfast_notes::kinds;
 use holdfast_vfs::{Device, Vfs, linux};
 use nix::mount::{MntFlags, umount2};
@@ -72,8 +71,8 @@ pub struct Mounted {
 ///
 /// # Errors
 /// Failed, with the message of the kernel or of fusermount3.
-pub fn mount<M: MetaApi>(
-    vfs: &Arc<Vfs<M>>,
+pub fn mount(
+    vfs: &Arc<Vfs>,
     runtimes: Runtimes,
     config: &MountConfig,
     may_resend: bool,
@@ -103,11 +102,7 @@ pub fn mount<M: MetaApi>(
     serve(vfs, config, session, threads, connection, ended, |_| Ok(())).map_err(failed)
 }
 
-fn adapter<M: MetaApi>(
-    vfs: &Arc<Vfs<M>>,
-    runtimes: Runtimes,
-    config: &MountConfig,
-) -> (Adapter<M>, oneshot::Receiver<()>) {
+fn adapter(vfs: &Arc<Vfs>, runtimes: Runtimes, config: &MountConfig) -> (Adapter, oneshot::Receiver<()>) {
     let (map, (end, ended)) = (InoMap { root: vfs.root() }, oneshot::channel());
     // A process has one mount, so this lives as long as the process anyway.
     let ids = Box::leak(Box::new(config.options.ids.clone()));
@@ -115,14 +110,14 @@ fn adapter<M: MetaApi>(
 }
 
 /// Starts the threads. `first` runs when the kernel's cache is set, before the first request.
-fn serve<M: MetaApi>(
-    vfs: &Vfs<M>,
+fn serve(
+    vfs: &Vfs,
     config: &MountConfig,
-    session: Session<Adapter<M>>,
+    session: Session<Adapter>,
     threads: Threads,
     connection: kinds::Connection,
     ended: oneshot::Receiver<()>,
-    first: impl FnOnce(&Session<Adapter<M>>) -> io::Result<()>,
+    first: impl FnOnce(&Session<Adapter>) -> io::Result<()>,
 ) -> io::Result<Mounted> {
     if !hand_over::resends(&connection) {
         threads.repeats.keep_copies();

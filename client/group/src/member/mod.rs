@@ -18,7 +18,7 @@ use holdfast_blocks::group::{Request, Verb};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_data::Data;
-use holdfast_meta::{MetaApi, MetaClient, own_creds};
+use holdfast_meta::{MetaClient, own_creds};
 use holdfast_proto::limits::GROUP_SILENCE;
 use holdfast_proto::pb::{self, GroupRight, group_query::About};
 use rights::Rights;
@@ -66,7 +66,7 @@ pub struct Member {
     capacity_bytes: AtomicU64,
     disk: Arc<DiskCache>,
     meta: Arc<MetaClient>,
-    data: Arc<Data<MetaClient>>,
+    data: Arc<Data>,
     tls: Tls,
     rights: Rights,
     shelf: Arc<Shelf>,
@@ -81,7 +81,7 @@ impl Member {
     pub async fn new(
         offer: Offer,
         (meta, settings): (Arc<MetaClient>, &pb::VolumeSettings),
-        (data, store): (Arc<Data<MetaClient>>, BlockStore),
+        (data, store): (Arc<Data>, BlockStore),
     ) -> Result<Arc<Member>, ClientError> {
         let full = || ClientError::Failed("the cache has no room: see --cache-size and --free-space-ratio".to_owned());
         let disk = store.disk_cache.clone().ok_or_else(full)?;

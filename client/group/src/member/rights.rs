@@ -2,7 +2,7 @@
 
 use crate::tls::Caller;
 use holdfast_common::lru::Lru;
-use holdfast_meta::{MetaApi, MetaClient, own_creds};
+use holdfast_meta::{MetaClient, own_creds};
 use holdfast_proto::pb::{self, GroupRight, group_query::About};
 use parking_lot::Mutex;
 use std::sync::Arc;

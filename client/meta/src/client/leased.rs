@@ -8,11 +8,12 @@ use crate::leases::returns::Era;
 use crate::leases::validity::RENEW_PAUSE;
 use crate::leases::{self, Known, Leases};
 use crate::outcome::{Limits, Outcome};
-use crate::{Answer, own_creds};
+use crate::{Answer, Reply, own_creds};
 use futures::FutureExt;
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_daemon::task;
+use holdfast_proto::op::ask_name;
 use holdfast_proto::{Ask, pb};
 use std::any::Any;
 use std::sync::Arc;
@@ -33,30 +34,30 @@ impl MetaClient {
         self.leases.iter().for_each(|leases| leases.stop_guessing());
     }
 
-    pub(super) async fn query_leased<Q: Ask>(
+    pub(super) async fn query_leased(
         &self,
         leases: &Arc<Leases>,
         creds: &pb::Creds,
         ask: pb::query::Ask,
         limits: Limits,
-    ) -> Result<Answer<Q::Reply>, ClientError> {
+    ) -> Result<Answer<Reply>, ClientError> {
         let advice = leases.advise(&ask);
-        if let Some(answer) = self.follow(leases, advice).and_then(typed) {
+        if let Some(answer) = self.follow(leases, advice).map(answer_of) {
             metrics::record(metrics::META_SECONDS, "leased", limits.began.elapsed());
             return answer;
         }
         let cached = async {
             loop {
                 leases.cache_updated.notified().await;
-                if let Some(answer) = leases.cached(&ask).and_then(typed) {
-                    metrics::record(metrics::META_SECONDS, Q::NAME, limits.began.elapsed());
+                if let Some(answer) = leases.cached(&ask).map(answer_of) {
+                    metrics::record(metrics::META_SECONDS, ask_name(&ask), limits.began.elapsed());
                     return answer;
                 }
             }
         };
         tokio::select! {
             biased;
-            answer = self.ask_cluster::<Q>(leases, creds, &ask, limits) => answer,
+            answer = self.ask_cluster(leases, creds, &ask, limits) => answer,
             answer = cached => answer,
         }
     }
@@ -75,13 +76,13 @@ impl MetaClient {
     }
 
     /// Asks the node that `--read-from` names, and then the leader.
-    async fn ask_cluster<Q: Ask>(
+    async fn ask_cluster(
         &self,
         leases: &Leases,
         creds: &pb::Creds,
         ask: &pb::query::Ask,
         limits: Limits,
-    ) -> Result<Answer<Q::Reply>, ClientError> {
+    ) -> Result<Answer<Reply>, ClientError> {
         if let pb::query::Ask::Lookup(pb::LookupQuery { parent: ino, .. }) = *ask
             && leases.wants_names(ino)
         {
@@ -89,18 +90,18 @@ impl MetaClient {
             let all = pb::ReaddirQuery { ino, after: 0, bytes_max: NAMES_BYTES_MAX, with_attrs: true }.into_wire();
             let _ = self.learn(leases, creds, &all, limits).await;
             metrics::record(metrics::META_SECONDS, pb::ReaddirQuery::NAME, limits.began.elapsed());
-            if let Some(answer) = leases.cached(ask).and_then(typed) {
+            if let Some(answer) = leases.cached(ask).map(answer_of) {
                 return answer;
             }
         }
         if let Some(answered) = self.ask_follower(creds, ask, leases::can_answer(ask)).await {
-            return finish(Q::NAME, limits.began, Ok(answered));
+            return finish(ask_name(ask), limits.began, Ok(answered));
         }
         let outcome = self.learn(leases, creds, ask, limits).await;
         if let (Some(reader), Ok(answered)) = (&self.reader, &outcome) {
             reader.note(ask, answered.lease != 0);
         }
-        finish(Q::NAME, limits.began, outcome)
+        finish(ask_name(ask), limits.began, outcome)
     }
 
     /// Asks the leader, whose answer may bring a lease.
@@ -140,16 +141,16 @@ async fn renew_in_background(wire: Wire, leases: Arc<Leases>) {
     }
 }
 
-fn typed<R: 'static>(cached: Cached) -> Option<Result<Answer<R>, ClientError>> {
-    let reply: Box<dyn Any> = match cached {
+fn answer_of(cached: Cached) -> Result<Answer<Reply>, ClientError> {
+    let reply: Box<dyn Any + Send> = match cached {
         Cached::Known(Known::Attr(attr)) => Box::new(pb::EntryReply { attr: Some(attr), ..Default::default() }),
         Cached::Known(Known::NoXattrs) => Box::new(pb::ListXattrReply::default()),
         Cached::Known(Known::Page(page)) => Box::new(page),
-        Cached::Known(Known::Refused(errno)) => return Some(Err(ClientError::Refused(errno))),
+        Cached::Known(Known::Refused(errno)) => return Err(ClientError::Refused(errno)),
         Cached::Slices(slices) => Box::new(slices),
         Cached::Target(target) => Box::new(target),
         Cached::Xattr(value) => Box::new(value),
         Cached::XattrNames(names) => Box::new(names),
     };
-    Some(Ok(Answer { reply: *reply.downcast().ok()?, log_index: NO_LOG_INDEX }))
+    Ok(Answer { reply: Reply::Decoded(reply), log_index: NO_LOG_INDEX })
 }

@@ -3,6 +3,7 @@
 use super::MetaClient;
 use crate::requests::core::Effects;
 use crate::requests::session::Opener;
+use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_notes::{Found, kinds};
 use std::time::Instant;
@@ -18,23 +19,30 @@ impl MetaClient {
     ///
     /// # Errors
     /// The notes have no session.
-    pub async fn resume_session(&self, opener: Opener, volume: u32, found: &Found) -> Result<(), ClientError> {
-        if self.frozen.is_some() {
-            return Ok(());
-        }
-        let no_session = || ClientError::Failed("the notes of this mount have no session".into());
-        let session: kinds::Session = found.get(kinds::ONLY).ok_or_else(no_session)?;
-        self.writeback.iter().for_each(|writeback| writeback.set_volume(volume));
-        let mut outcomes = Vec::new();
-        self.link.step(&mut Effects::default(), |core, effects| {
-            core.set_opener(opener);
-            core.session.volume = Some(volume);
-            outcomes = core.resume(session, found, Instant::now());
-            effects.waker = core.waker.take();
-        });
-        self.link.poke.notify_one();
-        futures::future::join_all(outcomes).await;
-        Ok(())
+    pub fn resume_session<'a>(
+        &'a self,
+        opener: Opener,
+        volume: u32,
+        found: &'a Found,
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            if self.frozen.is_some() {
+                return Ok(());
+            }
+            let no_session = || ClientError::Failed("the notes of this mount have no session".into());
+            let session: kinds::Session = found.get(kinds::ONLY).ok_or_else(no_session)?;
+            self.writeback.iter().for_each(|writeback| writeback.set_volume(volume));
+            let mut outcomes = Vec::new();
+            self.link.step(&mut Effects::default(), |core, effects| {
+                core.set_opener(opener);
+                core.session.volume = Some(volume);
+                outcomes = core.resume(session, found, Instant::now());
+                effects.waker = core.waker.take();
+            });
+            self.link.poke.notify_one();
+            futures::future::join_all(outcomes).await;
+            Ok(())
+        })
     }
 
     /// While it is paused, each operation waits for the cluster.

@@ -248,7 +248,7 @@ impl Search<'_> {
                 }
                 let is_shut_out = matches!(error, AttachError::Tls(_) | AttachError::OtherUser)
                     && link.session.load(Ordering::Relaxed) != 0;
-                if link.nodes.note(&addr, error.to_string()) && (is_shut_out || error == AttachError::Stranger) {
+                if link.nodes.note_error(&addr, &error) && (is_shut_out || error == AttachError::Stranger) {
                     warn!(addr, "this node {error}");
                 }
                 (if error == AttachError::Silent { Said::Slow } else { Said::Refused }, None)

@@ -8,6 +8,7 @@ use crate::NameCache;
 use crate::config::{MetaConfig, TlsConfig};
 use crate::renewal::{self, contents};
 use crate::requests::core::{Core, Effects, NotTaken};
+use crate::transport::channel::patience_with_tls;
 use crate::transport::codec::OutFrame;
 use futures::Stream;
 use holdfast_common::error::ClientError;
@@ -92,7 +93,13 @@ impl Link {
         let mut wait =
             async |time| matches!(tokio::time::timeout(time, leader.wait_for(Option::is_some)).await, Ok(Ok(_)));
         let extra_time = || self.core.lock().slow_disks.extra_time(Instant::now());
-        let finds = async { wait(within).await || wait(extra_time()).await };
+        let first = patience_with_tls(within);
+        let finds = async {
+            if wait(first).await {
+                return true;
+            }
+            !self.nodes.fail_tls_everywhere() && (wait(within - first).await || wait(extra_time()).await)
+        };
         self.stop.run_until_cancelled(finds).await.unwrap_or(false)
     }
 

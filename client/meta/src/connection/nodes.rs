@@ -1,11 +1,11 @@
 //! The nodes that a client knows, what each said last, and whether they belong to its cluster.
 
 use super::known::Known;
-use crate::transport::channel::AttachError;
+use crate::transport::channel::{AttachError, TLS_FAILS};
 use holdfast_daemon::clusters::{Claim, choose};
 use holdfast_proto::pb;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// So long only another cluster must answer. A stray node of one must not count while our nodes are slow.
@@ -24,6 +24,8 @@ pub enum Way {
 #[derive(Debug, Default)]
 pub struct Nodes {
     said: Mutex<BTreeMap<String, String>>,
+    /// The addresses whose last error was one of TLS.
+    failing_tls: Mutex<BTreeSet<String>>,
     /// The addresses in META.
     given: Vec<String>,
     /// Until the cluster is chosen: what each of those has said. None: it could not be asked.
@@ -60,7 +62,22 @@ impl Nodes {
 
     /// Notes the last message of a node. Returns whether it is a new one.
     pub(super) fn note(&self, addr: &str, what: String) -> bool {
+        self.failing_tls.lock().remove(addr);
         self.said.lock().get_mut(addr).is_some_and(|said| std::mem::replace(said, what) != *said)
+    }
+
+    /// As `note`, for an error.
+    pub(super) fn note_error(&self, addr: &str, error: &AttachError) -> bool {
+        let is_new = self.note(addr, error.to_string());
+        if matches!(error, AttachError::Tls(_)) {
+            self.failing_tls.lock().insert(addr.to_owned());
+        }
+        is_new
+    }
+
+    pub(super) fn fail_tls_everywhere(&self) -> bool {
+        let failing = self.failing_tls.lock().clone();
+        self.said.lock().keys().all(|addr| failing.contains(addr))
     }
 
     /// Adds an address. Returns whether it is a new one.
@@ -158,6 +175,9 @@ impl Nodes {
         if self.are_unreachable() {
             let addrs: Vec<String> = self.said.lock().keys().cloned().collect();
             return format!("no metadata node of {} answers; are they running?", addrs.join(","));
+        }
+        if self.fail_tls_everywhere() {
+            return format!("{TLS_FAILS} ({})", self.last_words());
         }
         format!("no leader among the metadata nodes; are most of them running? ({})", self.last_words())
     }

@@ -2,7 +2,7 @@
 
 use super::codec::{FrameCodec, OutFrame};
 use super::connector::Connector;
-use crate::config::TlsConfig;
+use crate::config::{CALL_DEADLINE, TlsConfig};
 use crate::token::Token;
 use futures::Stream;
 use holdfast_common::error::ClientError;
@@ -29,6 +29,15 @@ const PING_INTERVAL: Duration = Duration::from_secs(4);
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+
+pub(crate) const TLS_FAILS: &str = "TLS fails with every metadata node";
+
+/// How long a caller with this deadline goes on if TLS fails with every node. No election mends that. Who has asked for
+/// more than the usual deadline also waits for a clock to be set, or a certificate to be renewed.
+pub(crate) fn patience_with_tls(deadline: Duration) -> Duration {
+    const PATIENCE: Duration = Duration::from_secs(1);
+    if deadline <= CALL_DEADLINE { deadline.min(PATIENCE) } else { deadline }
+}
 
 /// An endpoint for `host:port`.
 ///

@@ -1,7 +1,7 @@
 //! Lists many directories at once, in the order of keys that its user gives them. Both the queries in flight and the
 //! size of each reply are bounded.
 
-use crate::MetaApi;
+use crate::Meta;
 use futures::FutureExt;
 use futures::future::join_all;
 use holdfast_common::error::{ClientError, Context};
@@ -31,14 +31,14 @@ pub(super) struct Listed<K> {
 /// The pages that a query has asked for, and the outcomes of the first ones.
 type Answered<K> = (Vec<(K, ListingStart)>, Vec<Outcome>);
 
-pub(super) struct Lister<M, K> {
-    source: Arc<Source<M>>,
+pub(super) struct Lister<K> {
+    source: Arc<Source>,
     pub waiting: BTreeMap<K, ListingStart>,
     asked: JoinSet<Answered<K>>,
 }
 
-struct Source<M> {
-    meta: Arc<M>,
+struct Source {
+    meta: Meta,
     creds: pb::Creds,
     detail: ListingDetail,
 }
@@ -48,8 +48,8 @@ pub(super) fn rest_of(ino: u64, page: &pb::Listing) -> Option<ListingStart> {
     page.entries.last().filter(|_| !page.end).map(|last| ListingStart { ino, after: last.cookie })
 }
 
-impl<M: MetaApi, K: Ord + Send + 'static> Lister<M, K> {
-    pub fn new(meta: Arc<M>, creds: pb::Creds, detail: ListingDetail) -> Self {
+impl<K: Ord + Send + 'static> Lister<K> {
+    pub fn new(meta: Meta, creds: pb::Creds, detail: ListingDetail) -> Self {
         Lister { source: Arc::new(Source { meta, creds, detail }), waiting: BTreeMap::new(), asked: JoinSet::new() }
     }
 
@@ -95,7 +95,7 @@ impl<M: MetaApi, K: Ord + Send + 'static> Lister<M, K> {
     }
 }
 
-impl<M: MetaApi> Source<M> {
+impl Source {
     /// The outcomes of the first page and of some more.
     async fn list(&self, starts: &[ListingStart]) -> Vec<Outcome> {
         if !Feature::Listings.is_at(self.meta.level()) {

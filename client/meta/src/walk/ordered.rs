@@ -2,13 +2,13 @@
 //! asks for, but lists those ahead that come next. Memory is `AHEAD_BYTES_MAX`, and some pages for each level.
 
 use super::lister::{Listed, Lister, QUERIES_MAX, rest_of};
-use crate::MetaApi;
+use crate::Meta;
+use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_proto::guess;
 use holdfast_proto::pb::{self, FileKind, ListingDetail, ListingStart};
 use prost::Message;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// Pages that wait for the walk. Beyond this, only a query that the walk waits for is sent.
 const AHEAD_BYTES_MAX: usize = 16 << 20;
@@ -45,8 +45,8 @@ struct Ahead {
     bytes: usize,
 }
 
-pub struct Walk<M> {
-    lister: Lister<M, Position>,
+pub struct Walk {
+    lister: Lister<Position>,
     ahead: BTreeMap<Position, Ahead>,
     ahead_bytes: usize,
     open: Vec<Directory>,
@@ -61,8 +61,8 @@ fn is_listed_ahead(entry: &pb::ListedEntry, depth: usize) -> bool {
     entry.kind() == FileKind::Directory && depth <= AHEAD_DEPTH_MAX && guess::is_entered(&entry.name)
 }
 
-impl<M: MetaApi> Walk<M> {
-    pub fn new(meta: Arc<M>, creds: pb::Creds, top: u64, detail: ListingDetail) -> Self {
+impl Walk {
+    pub fn new(meta: Meta, creds: pb::Creds, top: u64, detail: ListingDetail) -> Self {
         let lister = Lister::new(meta, creds, detail);
         let mut walk = Walk {
             lister,
@@ -100,25 +100,27 @@ impl<M: MetaApi> Walk<M> {
 
     /// # Errors
     /// A directory that was entered cannot be listed. That ends the walk.
-    pub async fn next(&mut self) -> Result<Option<Step>, ClientError> {
-        let needs_page = self.open.last().is_some_and(|dir| dir.has_more && dir.page.len() == 0);
-        let page = if needs_page { Some(self.next_page().await?) } else { None };
-        let depth = self.open.len();
-        let Some(dir) = self.open.last_mut() else { return Ok(None) };
-        let was_removed = matches!(page, Some(None));
-        if let Some(Some(page)) = page {
-            dir.has_more = !page.end;
-            dir.page = page.entries.into_iter();
-        }
-        self.path.truncate(dir.path_len);
-        let Some(entry) = dir.page.next() else {
-            self.open.pop();
-            return Ok(Some(Step::End { path: self.path.clone(), was_removed }));
-        };
-        dir.passed_count += 1;
-        self.is_foreseen = is_listed_ahead(&entry, depth);
-        self.path.extend_from_slice(&entry.name);
-        Ok(Some(Step::Entry(self.path.clone(), entry)))
+    pub fn next_step(&mut self) -> BoxFuture<'_, Result<Option<Step>, ClientError>> {
+        Box::pin(async move {
+            let needs_page = self.open.last().is_some_and(|dir| dir.has_more && dir.page.len() == 0);
+            let page = if needs_page { Some(self.next_page().await?) } else { None };
+            let depth = self.open.len();
+            let Some(dir) = self.open.last_mut() else { return Ok(None) };
+            let was_removed = matches!(page, Some(None));
+            if let Some(Some(page)) = page {
+                dir.has_more = !page.end;
+                dir.page = page.entries.into_iter();
+            }
+            self.path.truncate(dir.path_len);
+            let Some(entry) = dir.page.next() else {
+                self.open.pop();
+                return Ok(Some(Step::End { path: self.path.clone(), was_removed }));
+            };
+            dir.passed_count += 1;
+            self.is_foreseen = is_listed_ahead(&entry, depth);
+            self.path.extend_from_slice(&entry.name);
+            Ok(Some(Step::Entry(self.path.clone(), entry)))
+        })
     }
 
     /// Of the next entry in the innermost directory.

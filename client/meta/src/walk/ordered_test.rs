@@ -1,9 +1,14 @@
 //! Walks of a tree that is computed from its inode numbers.
 
 use super::*;
-use crate::{Answer, MutationContext};
-use holdfast_proto::{Ask, Op};
+use crate::requests::clock::ClusterClock;
+use crate::{Answer, Deadline, Leasing, MetaApi, MutationContext, Notice, Reply, WorkingAhead};
+use async_trait::async_trait;
+use holdfast_notes::Notes;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+use tokio::sync::mpsc;
 
 const TOP: u64 = 1;
 /// The top has the directories from `WIDTH` on, and so on. Those of the second level have only files.
@@ -29,35 +34,81 @@ fn page(start: &ListingStart) -> pb::Listing {
     pb::Listing { entries: (start.after..end).map(entry).collect(), end: end == WIDTH }
 }
 
+#[async_trait]
 impl MetaApi for Computed {
-    async fn query<Q: Ask>(&self, _: &pb::Creds, ask: Q) -> Result<Answer<Q::Reply>, ClientError> {
-        let pb::query::Ask::Listings(ask) = ask.into_wire() else { unreachable!("another query") };
+    async fn send_mutation(
+        &self,
+        _: MutationContext<'_>,
+        _: &pb::Creds,
+        _: pb::mutation::Op,
+        _: Deadline,
+    ) -> Result<Answer<Reply>, ClientError> {
+        unreachable!("a walk changes nothing")
+    }
+
+    async fn send_query(&self, _: &pb::Creds, ask: pb::query::Ask) -> Result<Answer<Reply>, ClientError> {
+        let pb::query::Ask::Listings(ask) = ask else { unreachable!("another query") };
         // Replies overtake each other.
         for _ in 0..self.query_count.fetch_add(1, Relaxed) % 5 {
             tokio::task::yield_now().await;
         }
         let reply = pb::ListingsReply { listings: ask.starts.iter().take(REPLY_PAGES).map(page).collect() };
-        Ok(Answer { reply: Message::decode(&reply.encode_to_vec()[..]).expect("decodes"), log_index: 1 })
+        Ok(Answer::encoded(reply.encode_to_vec(), 1))
     }
 
-    async fn mutate_in<O: Op>(
-        &self,
-        _: MutationContext<'_>,
-        _: &pb::Creds,
-        _: O,
-    ) -> Result<Answer<O::Reply>, ClientError> {
-        unreachable!("a walk changes nothing")
+    fn notify(&self, _: Notice) -> bool {
+        false
+    }
+
+    fn take_pushes(&self) -> Option<mpsc::UnboundedReceiver<pb::Push>> {
+        None
+    }
+
+    async fn overdue(&self) -> ClientError {
+        std::future::pending().await
     }
 
     async fn outcomes_known(&self) -> Result<(), ClientError> {
         Ok(())
     }
 
+    fn longest_wait(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    fn trouble(&self) -> String {
+        String::new()
+    }
+
+    fn has_stopped(&self) -> bool {
+        false
+    }
+
+    fn is_frozen(&self) -> bool {
+        false
+    }
+
     fn session(&self) -> u64 {
         1
     }
 
-    fn take_pushes(&self) -> Option<tokio::sync::mpsc::UnboundedReceiver<pb::Push>> {
+    fn level(&self) -> u32 {
+        holdfast_proto::version::levels().newest
+    }
+
+    fn time_at(&self, moment: std::time::Instant) -> pb::TimeSpec {
+        ClusterClock::default().at(moment)
+    }
+
+    fn notes(&self) -> Notes {
+        Notes::default()
+    }
+
+    fn leasing(&self) -> Option<&dyn Leasing> {
+        None
+    }
+
+    fn working_ahead(&self) -> Option<&dyn WorkingAhead> {
         None
     }
 }
@@ -76,10 +127,10 @@ fn expected(dir: u64, path: &str, enters: fn(u64) -> bool, all: &mut Vec<String>
 /// `taken_bytes`: so much of the read-ahead's memory is in use from the start. Returns the number of queries.
 async fn check(enters: fn(u64) -> bool, taken_bytes: usize) -> usize {
     let meta = Arc::new(Computed::default());
-    let mut walk = Walk::new(meta.clone(), pb::Creds::default(), TOP, ListingDetail::Names);
+    let mut walk = Walk::new(meta.clone().into(), pb::Creds::default(), TOP, ListingDetail::Names);
     walk.ahead_bytes = taken_bytes;
     let mut paths = Vec::new();
-    while let Some(step) = walk.next().await.expect("walks") {
+    while let Some(step) = walk.next_step().await.expect("walks") {
         let (Step::Entry(path, _) | Step::End { path, .. }) = &step;
         paths.push(String::from_utf8_lossy(path).into_owned());
         if let Step::Entry(_, entry) = step

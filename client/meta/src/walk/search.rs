@@ -2,11 +2,10 @@
 //! first, so memory grows with the depth of the tree alone.
 
 use super::lister::{Listed, Lister, QUERIES_MAX, rest_of};
-use crate::MetaApi;
+use crate::Meta;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb::{self, ListingDetail, ListingStart};
 use std::cmp::Reverse;
-use std::sync::Arc;
 
 /// Some entries of a directory. One that was removed ends with an empty page.
 #[derive(Debug)]
@@ -18,13 +17,13 @@ pub struct Page {
     pub is_last: bool,
 }
 
-pub struct Search<M> {
-    lister: Lister<M, (Reverse<usize>, u64)>,
+pub struct Search {
+    lister: Lister<(Reverse<usize>, u64)>,
 }
 
-impl<M: MetaApi> Search<M> {
+impl Search {
     /// Enters `top`, at the depth 0.
-    pub fn new(meta: Arc<M>, creds: pb::Creds, top: u64, detail: ListingDetail) -> Self {
+    pub fn new(meta: Meta, creds: pb::Creds, top: u64, detail: ListingDetail) -> Self {
         let mut search = Search { lister: Lister::new(meta, creds, detail) };
         search.enter(top, 0);
         search

@@ -21,7 +21,7 @@ mod writeback_test;
 use crate::connection::wire::Wire;
 use crate::outcome::{Answered, AnsweredBy, Limits, Outcome};
 use crate::requests::core::OwnedDirs;
-use crate::{Answer, MutationContext};
+use crate::{Answer, MutationContext, Reply};
 use bytes::Bytes;
 use engine::{Asked, Engine, Tried};
 use futures::future::BoxFuture;
@@ -35,7 +35,6 @@ use holdfast_proto::places::places;
 use holdfast_proto::{Ask, FsErrno, Op};
 use parking_lot::Mutex;
 use prost::Message;
-use std::any::Any;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -357,22 +356,28 @@ impl Writeback {
     }
 
     /// Answers a query here, or else with `ask_cluster`. Asks again while this client changes files of the answer.
-    pub(crate) async fn query<R: 'static, F: Future<Output = Result<Answer<R>, ClientError>>>(
+    pub(crate) async fn query<F: Future<Output = Result<Answer<Reply>, ClientError>>>(
         &self,
         wire: &Wire,
         creds: &pb::Creds,
         ask: &query::Ask,
         limits: Limits,
         ask_cluster: impl Fn() -> F,
-    ) -> Result<AnsweredBy<Answer<R>>, ClientError> {
+    ) -> Result<AnsweredBy<Answer<Reply>>, ClientError> {
         loop {
             if let Some(reply) = self.answer(wire, creds, ask, limits).await? {
                 return Ok(AnsweredBy::Writeback(reply));
             }
-            let mut answer = Box::pin(ask_cluster()).await?;
-            if self.correct(&mut answer.reply, limits).await? {
-                return Ok(AnsweredBy::Cluster(answer));
+            let Answer { reply, log_index } = Box::pin(ask_cluster()).await?;
+            if let Some(reply) = self.corrected(ask, reply)? {
+                return Ok(AnsweredBy::Cluster(Answer { reply, log_index }));
             }
+            if limits.began.elapsed() >= limits.wait {
+                let seconds = limits.wait.as_secs();
+                let why = format!("for {seconds} s, this client has changed the files of each answer before it came");
+                return Err(ClientError::Unavailable(why));
+            }
+            self.flush(limits).await?;
         }
     }
 
@@ -403,32 +408,22 @@ impl Writeback {
         }
     }
 
-    /// Brings an answer of the cluster up to what was done here since. False: ask again.
-    ///
-    /// # Errors
-    /// Unavailable: the answer is outdated, and the time for another one is over.
-    pub async fn correct<R: 'static>(&self, reply: &mut R, limits: Limits) -> Result<bool, ClientError> {
-        let is_correct = {
-            let state = self.state.lock();
-            let reply: &mut dyn Any = reply;
-            if let Some(reply) = reply.downcast_mut::<pb::EntryReply>() {
-                reply.attr.as_mut().is_none_or(|attr| state.engine.correct(attr))
-            } else if let Some(reply) = reply.downcast_mut::<pb::ReaddirReply>() {
-                let mut attrs = reply.entries.iter_mut().filter_map(|entry| entry.attr.as_mut());
-                attrs.all(|attr| state.engine.correct(attr))
-            } else {
-                true
+    /// Brings a reply of the cluster up to what was done here since. None: it is outdated, so ask again.
+    fn corrected(&self, ask: &query::Ask, reply: Reply) -> Result<Option<Reply>, ClientError> {
+        Ok(match ask {
+            query::Ask::Lookup(_) | query::Ask::Getattr(_) | query::Ask::Open(_) => {
+                let mut entry: pb::EntryReply = reply.into_message()?;
+                let is_correct = entry.attr.as_mut().is_none_or(|attr| self.state.lock().engine.correct(attr));
+                is_correct.then(|| Reply::Decoded(Box::new(entry)))
             }
-        };
-        if !is_correct {
-            if limits.began.elapsed() >= limits.wait {
-                let seconds = limits.wait.as_secs();
-                let why = format!("for {seconds} s, this client has changed the files of each answer before it came");
-                return Err(ClientError::Unavailable(why));
+            query::Ask::Readdir(_) => {
+                let mut page: pb::ReaddirReply = reply.into_message()?;
+                let state = self.state.lock();
+                let mut attrs = page.entries.iter_mut().filter_map(|entry| entry.attr.as_mut());
+                attrs.all(|attr| state.engine.correct(attr)).then(|| Reply::Decoded(Box::new(page)))
             }
-            self.flush(limits).await?;
-        }
-        Ok(is_correct)
+            _ => Some(reply),
+        })
     }
 }
 

@@ -3,13 +3,14 @@
 use super::*;
 use crate::config::MetaConfig;
 use crate::connection::link::Link;
+use prost::Message;
 use std::cell::Cell;
 
 const FILE: u64 = 5;
 
 /// A lookup finds a file, which the client changes during each of the first `busy_rounds` queries. The cluster takes
 /// every step at once. Returns the outcome, and the number of queries.
-async fn look_up(busy_rounds: u64, wait: Duration) -> (Result<AnsweredBy<Answer<pb::EntryReply>>, ClientError>, u64) {
+async fn look_up(busy_rounds: u64, wait: Duration) -> (Result<AnsweredBy<Answer<Reply>>, ClientError>, u64) {
     let config = MetaConfig::new(&"holdfast://a:1/v".parse().unwrap(), None);
     let wire = Wire { link: Link::new(config, mpsc::unbounded_channel().0), leases: None };
     let ((writeback, _losses), rounds) = (Writeback::new(), Cell::new(0));
@@ -19,7 +20,7 @@ async fn look_up(busy_rounds: u64, wait: Duration) -> (Result<AnsweredBy<Answer<
             writeback.state.lock().engine.queue.push(pb::Step::default(), 1, vec![FILE], Instant::now());
         }
         let attr = Some(pb::Attr { ino: FILE, ..Default::default() });
-        Ok(Answer { reply: pb::EntryReply { attr, ..Default::default() }, log_index: rounds.get() })
+        Ok(Answer::encoded(pb::EntryReply { attr, ..Default::default() }.encode_to_vec(), rounds.get()))
     };
     let take_steps = async {
         loop {

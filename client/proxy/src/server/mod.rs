@@ -40,7 +40,7 @@ type Payers = Mutex<Lru<u64, Arc<Mutex<Uploads>>, PAYERS_MAX>>;
 
 pub struct Proxy {
     meta: Arc<MetaClient>,
-    data: Arc<Data<MetaClient>>,
+    data: Arc<Data>,
     bucket: Bucket,
     block_bytes: u32,
     holders: Holders,
@@ -55,7 +55,7 @@ pub struct Proxy {
 
 impl Proxy {
     /// `meta` has a session that may write to the whole volume.
-    pub fn new(meta: Arc<MetaClient>, data: Arc<Data<MetaClient>>, bucket: Bucket, block_bytes: u32) -> Arc<Proxy> {
+    pub fn new(meta: Arc<MetaClient>, data: Arc<Data>, bucket: Bucket, block_bytes: u32) -> Arc<Proxy> {
         let transfer_bytes = holdfast_common::memory::fitted(TRANSFER_BYTES_MAX);
         let payers = Arc::<Payers>::default();
         let known = payers.clone();

@@ -8,6 +8,7 @@ use crate::cli::terminal::confirmed;
 use crate::cli::tls::TlsFlags;
 use crate::cli::{ClusterFlags, block_on};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::counted::counted;
 use holdfast_daemon::units;
 use holdfast_meta::admin::{Change, change as ask_for, cluster_status, leader_of};
 use holdfast_meta::config::MetaConfig;
@@ -217,7 +218,7 @@ impl Stage {
         match self {
             Stage::Awaited(addr) => format!("node {id} is recorded; waiting for it at {addr}"),
             Stage::Returns => format!("node {id} comes back with another disk; its old membership is being removed"),
-            Stage::Learns(entries) => format!("node {id} is a learner: {entries} entries to go"),
+            Stage::Learns(entries) => format!("node {id} is a learner: {} to go", counted(entries, "entry", "entries")),
             Stage::Votes(voters) => format!("node {id} votes; voters are {}", list(voters)),
             Stage::Leaves => format!("node {id} is being removed"),
             Stage::Gone(voters) => format!("node {id} is removed; voters are {}", list(voters)),

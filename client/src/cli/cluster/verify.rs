@@ -5,6 +5,7 @@ use crate::cli::{ClusterFlags, block_on, print_json, print_line};
 use comfy_table::{ContentArrangement, Table, presets};
 use holdfast_admin::check::record;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::counted::counted;
 use holdfast_daemon::units;
 use holdfast_meta::verify::{Agreement, Verified, cluster_verify};
 use serde_json::{Map, Value, json};
@@ -81,7 +82,7 @@ fn verdict(nodes: &[Verified], agreement: &Agreement) -> Result<String, String> 
     let mut wrong: Vec<String> = replies
         .iter()
         .filter(|r| r.problem_count > 0)
-        .map(|r| format!("node {}: {} problems", r.id, r.problem_count))
+        .map(|r| format!("node {}: {}", r.id, counted(r.problem_count, "problem", "problems")))
         .collect();
     let equal = match agreement {
         Agreement::Equal { index } if replies.len() > 1 => format!("equal at log index {index}"),
@@ -207,7 +208,7 @@ mod tests {
     #[test]
     fn a_problem_or_a_difference_or_no_comparison_is_not_well() {
         let bad = verdict(&[said(1, 5, &["x"]), said(2, 5, &[])], &Agreement::Equal { index: 7 });
-        assert_eq!(bad, Err("node 1: 1 problems".into()));
+        assert_eq!(bad, Err("node 1: 1 problem".into()));
         let nodes = [said(1, 5, &[]), said(2, 6, &[])];
         let bad = verdict(&nodes, &Agreement::Differ { index: 7 }).expect_err("differs");
         assert!(bad.contains("differ at log index 7: node 1 0000000000000005, node 2 0000000000000006"), "{bad}");

@@ -4,6 +4,7 @@ use crate::cli::output::Output;
 use crate::cli::{ClusterFlags, block_on};
 use holdfast_admin::Operator;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::counted::counted;
 use holdfast_daemon::{clusters, nodes, units};
 use holdfast_meta::admin::{NodeView, cluster_overview, leader_of, no_leader};
 use holdfast_proto::pb;
@@ -89,7 +90,7 @@ fn missing(views: &[NodeView]) -> Option<String> {
             Some(_) if member.state != "voter" => Some(format!("node {id} does not vote yet: it is {}", member.state)),
             Some(status) if !status.ready => Some(format!("node {id} is not ready")),
             Some(status) if status.applied + LAG_MAX < leader.last_log => {
-                Some(format!("node {id} is {} entries behind", leader.last_log - status.applied))
+                Some(format!("node {id} is {} behind", counted(leader.last_log - status.applied, "entry", "entries")))
             }
             Some(_) => None,
         }

@@ -4,6 +4,7 @@
 use crate::cli::output::Output;
 use crate::cli::terminal::Shown;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::counted::counted;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::control;
 use holdfast_trees::files::{failed, open_above};
@@ -58,7 +59,11 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     })?;
     control::WatchedName::at(&args.target).send_event();
     let object = json!({ "path": args.target.to_string_lossy(), "entries": count });
-    args.output.change(true, object, &format!("{count} files and directories are cloned"));
+    args.output.change(
+        true,
+        object,
+        &format!("{} cloned", counted(count, "file or directory is", "files and directories are")),
+    );
     Ok(ExitCode::SUCCESS)
 }
 

@@ -5,6 +5,7 @@ use super::failures::Failures;
 use crate::cli::terminal::{bar, spinner};
 use crate::cli::{print_json, print_line};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::counted::counted;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::control;
 use holdfast_proto::{ROOT_INO, pb};
@@ -71,7 +72,11 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
             let path = path.to_string_lossy();
             match args.json {
                 true => print_json(&json!({ "changed": true, "path": path, "slices_before": before, "slices": after })),
-                false => print_line(&format!("{}: {before} slices before, {after} now", path.printable())),
+                false => print_line(&format!(
+                    "{}: {} before, {after} now",
+                    path.printable(),
+                    counted(before, "slice", "slices")
+                )),
             }
             Ok(())
         });
@@ -80,7 +85,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
         }
     }
     if !args.json && (failures.is_empty() || changed_count > 0) {
-        print_line(&format!("{changed_count} of {seen_count} files were rewritten"));
+        print_line(&format!("{changed_count} of {} rewritten", counted(seen_count, "file was", "files were")));
     }
     failures.end().map(|()| ExitCode::SUCCESS)
 }

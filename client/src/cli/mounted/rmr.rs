@@ -6,6 +6,7 @@ use crate::cli::output::Output;
 use crate::cli::terminal::spinner;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::counted::counted;
 use holdfast_fuse::control;
 use holdfast_proto::pb;
 use holdfast_trees::files::{failed, open_above};
@@ -47,7 +48,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     for path in &args.paths {
         let removed = remove(path, &mut |more| {
             count += more;
-            progress.set_message(format!("{count} files and directories are removed"));
+            progress.set_message(removed(count));
         });
         match removed {
             Err(error) if args.gone.if_exists && error.kind() == io::ErrorKind::NotFound => {}
@@ -57,7 +58,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     }
     progress.finish_and_clear();
     let object = json!({ "changed": count > 0, "entries": count });
-    args.output.result(&object, &format!("{count} files and directories are removed"));
+    args.output.result(&object, &removed(count));
     failures.end().map(|()| ExitCode::SUCCESS)
 }
 
@@ -89,4 +90,8 @@ fn remove_in(dir: &File, request: &pb::RemoveTreeRequest, removed: &mut impl FnM
             return Ok(());
         }
     }
+}
+
+fn removed(count: u64) -> String {
+    counted(count, "file or directory is removed", "files and directories are removed")
 }

@@ -11,6 +11,7 @@ use holdfast_admin::Operator;
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_common::schedule::{self, DIRECTORY, HIDDEN, Label, MODE};
+use holdfast_daemon::counted::files_and_directories;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_daemon::{atomic_file, journal};
 use holdfast_fuse::control;
@@ -98,7 +99,7 @@ fn take(dir: &Path, args: &Args, done: &mut Done) -> Result<(), ClientError> {
     let refused = |why: &str| ClientError::Failed(format!("cannot take a snapshot of {}: {why}", dir.printable()));
     let (name, count) = add(&source, &snapshots, &args.label).map_err(|error| refused(&explain(&error, true)))?;
     let made = place.join(name);
-    args.output.tell(&format!("made {} of {count} files and directories", made.printable()));
+    args.output.tell(&format!("made {} of {}", made.printable(), files_and_directories(count)));
     done.made.push(json!({ "path": made.to_string_lossy(), "entries": count }));
     for name in args.keep.map(|keep| schedule::expired(earlier, keep)).unwrap_or_default() {
         let path = place.join(&name);

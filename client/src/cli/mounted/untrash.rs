@@ -8,6 +8,7 @@ use crate::cli::{names, print_line};
 use holdfast_admin::operator::Operator;
 use holdfast_admin::time;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::counted::{counted, files_and_directories};
 use holdfast_daemon::findings::quote_path;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_proto::date::rfc3339;
@@ -165,7 +166,10 @@ fn report(args: &Args, outcome: &Outcome) -> Result<(), ClientError> {
     let missing: Vec<String> = outcome.missing.iter().map(|(path, why)| format!("{}: {why}", shown(path))).collect();
     let count = outcome.count;
     let are_all_taken = count == 0 && outcome.taken_count > 0;
-    let back = format!("{count} files and directories {}", if args.dry_run { "would come back" } else { "are back" });
+    let back = match args.dry_run {
+        true => format!("{} would come back", files_and_directories(count)),
+        false => counted(count, "file or directory is back", "files and directories are back"),
+    };
     if args.output.json {
         args.output.change(count > 0 && !args.dry_run, to_json(outcome, top, args.dry_run), "");
     } else {

@@ -4,6 +4,7 @@ use super::failures::Failures;
 use crate::cli::terminal::Shown;
 use crate::cli::{print_json, print_line, size};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::counted::counted;
 use holdfast_daemon::text_file;
 use holdfast_proto::pb::CacheAim;
 use holdfast_trees::files::failed;
@@ -117,7 +118,12 @@ fn print(args: &Args, Totals { files, near, total, links_skipped }: Totals) {
         return print_json(&told);
     }
     let verb = if args.evict { "were" } else { "are" };
-    print_line(&format!("{files} files: {} of {} {verb} in the cache", size::show(near), size::show(total)));
+    print_line(&format!(
+        "{}: {} of {} {verb} in the cache",
+        counted(files, "file", "files"),
+        size::show(near),
+        size::show(total)
+    ));
     if links_skipped > 0 {
         print_line(&format!(
             "{links_skipped} symbolic links were skipped: they lead nowhere, to a directory above them, or out of \

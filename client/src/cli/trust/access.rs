@@ -10,6 +10,7 @@ use comfy_table::{ContentArrangement, Table, presets};
 use holdfast_admin::Operator;
 use holdfast_admin::access::{self, in_words};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::counted::counted;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_meta::admin::{Change, change};
 use holdfast_proto::{FsErrno, pb};
@@ -205,7 +206,7 @@ fn enforce(cluster: &ClusterFlags, yes: bool, keeps_clients: bool, output: Outpu
 }
 
 fn foreign(listed: &pb::ListAccessReply) -> String {
-    let mut lines = vec![format!("{} sessions have no grant:", listed.foreign_count)];
+    let mut lines = vec![format!("{} no grant:", counted(listed.foreign_count, "session has", "sessions have"))];
     let who = |identity: &str| if identity.is_empty() { "no certificate".to_owned() } else { identity.to_owned() };
     lines.extend(listed.foreign.iter().map(|session| {
         let pb::ForeignSession { session, identity, host, volume } = session;

@@ -12,6 +12,7 @@ use holdfast_admin::token_removal::{self, Removed};
 use holdfast_admin::tokens::{self, Limits, Request};
 use holdfast_admin::tree::Tree;
 use holdfast_common::error::{ClientError, Context, Failed};
+use holdfast_daemon::counted::files_and_directories;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_daemon::token::is_id;
 use holdfast_daemon::units;
@@ -302,7 +303,7 @@ fn change(
             let mut fields = serde_json::Map::from_iter([("entries".to_owned(), count.into())]);
             names::set(&mut fields, "path", path.as_os_str().as_bytes());
             object["removed"] = fields.into();
-            text += &format!("\nremoved {}: {count} files and directories", path.printable());
+            text += &format!("\nremoved {}: {}", path.printable(), files_and_directories(count));
         }
         Output { json: which.json }.change(has_changed, object, &text);
         Ok(())

@@ -6,6 +6,7 @@ use crate::cli::{ClusterFlags, block_on};
 use holdfast_admin::boxed;
 use holdfast_admin::destroy::{Destroyed, Destruction, delete_remains, volume_exists};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::counted::{counted, files_and_directories};
 use serde_json::json;
 use std::io::{BufRead, IsTerminal, Write};
 use std::process::ExitCode;
@@ -76,10 +77,13 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     })?;
     let mut text = match deleted {
         None => format!("volume \"{name}\" is gone; its objects stay in {url} below {prefix}, and its backups too"),
-        Some(deleted) => format!("volume \"{name}\" is gone, with {deleted} objects"),
+        Some(deleted) => format!("volume \"{name}\" is gone, with {}", counted(deleted, "object", "objects")),
     };
     if kept > 0 {
-        text += &format!("\n{kept} objects stay in {url} below {prefix}: other files may need them");
+        text += &format!(
+            "\n{} in {url} below {prefix}: other files may need them",
+            counted(kept, "object stays", "objects stay")
+        );
     }
     let object = json!({ "volume": name, "bucket": url, "prefix": prefix, "deleted": deleted, "kept": kept });
     output.change(true, object, &text);
@@ -103,7 +107,7 @@ fn check_name(name: &str, files: u64, args: &Args) -> Result<(), ClientError> {
         }
         None => {
             let what = if args.keep_objects { "forget them, and keep their objects" } else { "delete them for good" };
-            eprint!("volume \"{name}\" has {files} files and directories. To {what}, type its name: ");
+            eprint!("volume \"{name}\" has {}. To {what}, type its name: ", files_and_directories(files));
             let _ = std::io::stderr().flush();
             // No answer is a wrong name.
             let _ = std::io::stdin().lock().read_line(&mut typed);

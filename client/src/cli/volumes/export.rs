@@ -16,6 +16,7 @@ use holdfast_blocks::codec::key::{KEY_VARIABLE, KeyFile};
 use holdfast_blocks::object::export::PART_BYTES;
 use holdfast_blocks::object::options::Purpose;
 use holdfast_common::error::{ClientError, Context};
+use holdfast_daemon::counted::counted;
 use holdfast_daemon::printable::{AsPrintable, Printable};
 use holdfast_flags::mount_point;
 use holdfast_flags::past::{HEADING, MomentFlags, PastFlags};
@@ -228,16 +229,18 @@ fn print(event: &Event, json: bool, dry_run: bool, progress: &ProgressBar) {
 
 fn summary(report: &Report, dry_run: bool) -> String {
     let Report { written, unchanged, empty_directories, deleted, kept, skipped, failed, .. } = *report;
-    let mut parts = vec![format!("{written} files written ({})", size::show(report.written_bytes))];
+    let mut parts =
+        vec![format!("{} written ({})", counted(written, "file", "files"), size::show(report.written_bytes))];
     let others = [
-        (unchanged, "unchanged"),
-        (empty_directories, "empty directories"),
-        (deleted, "objects deleted"),
-        (kept, "objects without a file kept"),
-        (skipped, "skipped"),
-        (failed, "failed"),
+        (unchanged, "unchanged", "unchanged"),
+        (empty_directories, "empty directory", "empty directories"),
+        (deleted, "object deleted", "objects deleted"),
+        (kept, "object without a file kept", "objects without a file kept"),
+        (skipped, "skipped", "skipped"),
+        (failed, "failed", "failed"),
     ];
-    parts.extend(others.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")));
+    let present = others.into_iter().filter(|(count, ..)| *count > 0);
+    parts.extend(present.map(|(count, one, many)| counted(count, one, many)));
     format!("{}{}", if dry_run { "dry run, nothing was changed: " } else { "" }, parts.join(", "))
 }
 

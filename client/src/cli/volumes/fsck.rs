@@ -8,6 +8,7 @@ use holdfast_admin::check::fsck::{HistoryOptions, Options, Report};
 use holdfast_admin::inspection::Inspection;
 use holdfast_admin::{Operator, boxed};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::counted::counted;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_proto::pb;
 use serde_json::{Value, json};
@@ -156,7 +157,12 @@ fn damaged_count(report: &Report) -> u64 {
 fn verdict(report: &Report) -> Result<String, String> {
     let Looked { slices_count, objects_count, read_bytes } = report.looked;
     let read = if read_bytes > 0 { format!(", {} read", size::show(read_bytes)) } else { String::new() };
-    let looked = format!("log index {}, {slices_count} slices, {objects_count} objects{read}", report.index);
+    let looked = format!(
+        "log index {}, {}, {}{read}",
+        report.index,
+        counted(slices_count, "slice", "slices"),
+        counted(objects_count, "object", "objects")
+    );
     let repaired = match report.repaired.len() {
         0 => String::new(),
         count => format!("{count} repaired, "),
@@ -164,7 +170,8 @@ fn verdict(report: &Report) -> Result<String, String> {
     match (report.left_count, damaged_count(report)) {
         (0, 0) => Ok(format!("{repaired}sound: {looked}")),
         (metadata, objects) => Err(format!(
-            "{repaired}problems are left: {metadata} of metadata, {objects} objects missing or damaged ({looked})"
+            "{repaired}problems are left: {metadata} of metadata, {} missing or damaged ({looked})",
+            counted(objects, "object", "objects")
         )),
     }
 }

@@ -7,6 +7,7 @@ use holdfast_admin::check::gc::{Report, Tally, adopt};
 use holdfast_admin::check::record;
 use holdfast_admin::inspection::Inspection;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::counted::counted;
 use holdfast_proto::pb::Check;
 use serde_json::{Value, json};
 use std::process::ExitCode;
@@ -98,7 +99,10 @@ fn text(report: &Report, delete: bool) -> String {
         lines.push(row("of others: kept until --adopt", report.of_others));
     }
     if !report.foreign.is_empty() {
-        lines.push(format!("{} names are not Holdfast's and stay:", report.foreign_count));
+        lines.push(format!(
+            "{}:",
+            counted(report.foreign_count, "name is not Holdfast's and stays", "names are not Holdfast's and stay")
+        ));
         lines.extend(report.foreign.iter().take(FOREIGN_SHOWN_MAX).map(|name| format!("  {name}")));
     }
     lines.push(match (report.leaked.objects, delete) {

@@ -12,6 +12,7 @@ use holdfast_admin::import::keys::{Pattern, Patterns};
 use holdfast_admin::import::{Forced, Options, Report, copy, moved, sources};
 use holdfast_admin::storage::names;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::counted::counted;
 use holdfast_meta::config::MetaConfig;
 use serde_json::json;
 use std::process::ExitCode;
@@ -175,7 +176,8 @@ fn conclude(report: &Report, dry_run: bool, output: Output) -> Result<ExitCode, 
     match skipped {
         0 => Ok(ExitCode::SUCCESS),
         _ => Err(ClientError::Failed(format!(
-            "{skipped} objects cannot be files, and are listed above: change them in the source, or --exclude them"
+            "{} listed above: change them in the source, or --exclude them",
+            counted(skipped, "object cannot be a file, and is", "objects cannot be files, and are")
         ))),
     }
 }

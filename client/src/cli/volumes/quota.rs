@@ -8,6 +8,7 @@ use crate::cli::{ClusterFlags, block_on, directory, owner, print_json, print_lin
 use comfy_table::{ContentArrangement, Table, presets};
 use holdfast_admin::tree::Tree;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::counted::files_and_directories;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_flags::mount_point;
 use holdfast_proto::account::Account;
@@ -255,7 +256,11 @@ pub fn in_words(quota: &pb::Quota) -> String {
     let of = |limit: u64, shown: String| if limit == 0 { String::new() } else { format!(" of {shown}") };
     let bytes = format!("{}{}", size::show(quota.used_bytes), of(capacity_bytes, size::show(capacity_bytes)));
     let note = if quota.is_counting { " (still counting)" } else { "" };
-    format!("{bytes}, {}{} files and directories{note}", quota.used_inodes, of(inodes_max, inodes_max.to_string()))
+    let inodes = match inodes_max {
+        0 => files_and_directories(quota.used_inodes),
+        _ => format!("{} of {}", quota.used_inodes, files_and_directories(inodes_max)),
+    };
+    format!("{bytes}, {inodes}{note}")
 }
 
 fn list(cluster: &ClusterFlags, json: bool) -> Result<(), ClientError> {

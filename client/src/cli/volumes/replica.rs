@@ -6,6 +6,7 @@ use crate::cli::output::Output;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line, show, size};
 use holdfast_admin::{replica, time};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::counted::counted;
 use holdfast_daemon::units;
 use holdfast_meta::MetaClient;
 use holdfast_proto::pb;
@@ -158,7 +159,11 @@ fn as_text(replica: pb::Replica, now: i64) -> String {
     let age = |time: i64| format!("state of {}, {} s old", time::show(time), (now - time).max(0));
     let mut facts = vec![progress.stored.map_or("no state yet".to_owned(), |stored| age(stored.time_ms / 1000))];
     facts.extend((!has_copier(&progress, now)).then(|| "no copier runs".to_owned()));
-    facts.extend((progress.lacking > 0).then(|| format!("lacks {} blocks that were never uploaded", progress.lacking)));
+    facts.extend(
+        (progress.lacking > 0).then(|| {
+            format!("lacks {} never uploaded", counted(progress.lacking, "block that was", "blocks that were"))
+        }),
+    );
     facts.extend(Some(progress.problem).filter(|problem| !problem.is_empty()));
     format!("{}  {}  {}", replica.name, replica.storage.unwrap_or_default().url, facts.join("; "))
 }

@@ -19,7 +19,6 @@ use super::Attributes;
 use crate::internal;
 use holdfast_common::lru::Lru;
 use holdfast_common::{HasIno, Ino};
-use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use holdfast_proto::xattr::{ACL_ACCESS, ACL_DEFAULT, is_absent};
 
@@ -98,7 +97,7 @@ impl AclCache {
     }
 }
 
-impl<M: MetaApi> Attributes<M> {
+impl Attributes {
     /// Call it for each reply that gives the kernel a name of an existing inode. If it returns false, the attributes in
     /// the reply must have a timeout of zero.
     pub fn validate_kernel_acls(&self, attr: &pb::Attr) -> bool {

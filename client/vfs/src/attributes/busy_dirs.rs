@@ -7,11 +7,10 @@ use super::Attributes;
 use crate::Caller;
 use bytes::Bytes;
 use holdfast_common::Ino;
-use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 
-impl<M: MetaApi> Attributes<M> {
-    /// As `MetaApi::attr_for_path`. A squashed caller takes the usual way, which checks its permissions.
+impl Attributes {
+    /// As `Meta::attr_for_path`. A squashed caller takes the usual way, which checks its permissions.
     pub(crate) fn attr_for_path(&self, caller: &Caller, dir: Ino, name: Option<&Bytes>) -> Option<pb::Attr> {
         if self.options.kernel_caches || caller.squashed {
             return None;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::own_creds;
 use holdfast_notes::kinds::Root;
 use holdfast_notes::{Found, Notes};
 use holdfast_proto::xattr::{ACL_ACCESS, is_absent};
@@ -69,7 +69,7 @@ impl LastKnown {
     }
 }
 
-impl<M: MetaApi> Attributes<M> {
+impl Attributes {
     /// Fetches the first known state of a mount, unless an earlier process has left one.
     ///
     /// # Errors

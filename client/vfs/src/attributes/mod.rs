@@ -20,7 +20,7 @@ use acl_cache::AclCache;
 use holdfast_common::error::ClientError;
 use holdfast_common::{HasIno, Ino};
 use holdfast_data::{Data, Shown};
-use holdfast_meta::MetaApi;
+use holdfast_meta::Meta;
 use holdfast_notes::Found;
 use holdfast_proto::pb::{self, FileKind};
 use last_known::LastKnown;
@@ -30,20 +30,20 @@ use std::time::Instant;
 use trash::Visited;
 
 /// The source of all attributes in replies.
-pub struct Attributes<M: MetaApi> {
-    meta: Arc<M>,
-    data: Arc<Data<M>>,
+pub struct Attributes {
+    meta: Meta,
+    data: Arc<Data>,
     options: VfsOptions,
     inodes: Arc<Inodes>,
-    pages: Arc<PageCache<M>>,
+    pages: Arc<PageCache>,
     files: Arc<OpenFiles>,
     acl_cache: Mutex<AclCache>,
     last_known: LastKnown,
     visited: Visited,
 }
 
-impl<M: MetaApi> Attributes<M> {
-    pub(crate) fn new(base: &Base<M>) -> Self {
+impl Attributes {
+    pub(crate) fn new(base: &Base) -> Self {
         Attributes {
             meta: base.meta.clone(),
             data: base.data.clone(),
@@ -189,7 +189,7 @@ mod tests {
     use crate::test_meta::{FakeMeta, base, file_attr, say_attr};
     use holdfast_proto::TRASH_INO;
 
-    fn attributes(meta: &Arc<FakeMeta>) -> Attributes<FakeMeta> {
+    fn attributes(meta: &Arc<FakeMeta>) -> Attributes {
         Attributes::new(&base(meta, VfsOptions::default()))
     }
 

@@ -5,7 +5,7 @@
 use super::Attributes;
 use crate::{Caller, RequestContext, attr_of};
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::own_creds;
 use holdfast_proto::{FsErrno, pb};
 
 /// Credentials that own no file. With them the server only clears set-ID bits, and refuses with EPERM if the rest of
@@ -21,7 +21,7 @@ fn mode_after_change(mode: u32, is_member: impl FnOnce() -> bool) -> u32 {
     if stays { mode } else { mode & !libc::S_ISGID }
 }
 
-impl<M: MetaApi> Attributes<M> {
+impl Attributes {
     /// Call it when a caller without CAP_FSETID has changed the data of this regular file. `attr` may be stale. It is
     /// fresh afterwards if bits were cleared.
     ///

@@ -6,7 +6,6 @@
 use super::Attributes;
 use holdfast_common::lru::Lru;
 use holdfast_common::{HasIno, Ino};
-use holdfast_meta::MetaApi;
 use holdfast_proto::{TRASH_INO, pb};
 use parking_lot::Mutex;
 
@@ -22,7 +21,7 @@ pub(crate) fn is_in_trash(attr: &pb::Attr) -> bool {
     (TRASH_INO + 1..=TRASH_INO + (1 << 32)).contains(&attr.parent)
 }
 
-impl<M: MetaApi> Attributes<M> {
+impl Attributes {
     pub(super) fn hide_trash(&self, attr: &mut pb::Attr) {
         if !is_in_trash(attr) {
             return;

@@ -19,7 +19,7 @@ use crate::{Caller, FileHandle, RequestContext};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::{HasSession, SessionId, Unsaved};
-use holdfast_meta::{MetaApi, MutationContext, own_creds};
+use holdfast_meta::{MutationContext, own_creds};
 use holdfast_notes::kinds::Holder;
 use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::range_lock::{Mode, Range};
@@ -87,7 +87,7 @@ impl RecallBackoff {
     }
 }
 
-impl<M: MetaApi> Locks<M> {
+impl Locks {
     pub(crate) async fn lock(
         &self,
         cx: RequestContext<'_>,
@@ -110,12 +110,12 @@ impl<M: MetaApi> Locks<M> {
         waits: bool,
     ) -> Result<(), ClientError> {
         loop {
-            let session = SessionId::of(&*self.meta);
+            let session = SessionId::of(&self.meta);
             match self.lock_in_session(cx, caller, ino, handle, request, waits).await {
                 Err(ClientError::SessionLost) => {}
                 locked => return locked,
             }
-            let replaced = Box::pin(session.await_next(&*self.meta, ino));
+            let replaced = Box::pin(session.await_next(&self.meta, ino));
             cx.unless_ended(EndedBy::FatalSignal, replaced).await.ok_or(FsErrno::Intr)??;
         }
     }
@@ -170,7 +170,7 @@ impl<M: MetaApi> Locks<M> {
         }
         let mut result = taken.unwrap_or(Err(FsErrno::Intr.into()));
         let in_this_session = || {
-            if SessionId::of(&*self.meta) == holder.session() {
+            if SessionId::of(&self.meta) == holder.session() {
                 return took;
             }
             result = Err(ClientError::SessionLost);
@@ -284,7 +284,7 @@ impl<M: MetaApi> Locks<M> {
     /// This mount decides about the file's locks.
     async fn lock_here(&self, session: SessionId, op: &pb::SetLockOp, waits: bool) -> Result<Attempt, ClientError> {
         let check_session =
-            || if SessionId::of(&*self.meta) == session { Ok(()) } else { Err(ClientError::SessionLost) };
+            || if SessionId::of(&self.meta) == session { Ok(()) } else { Err(ClientError::SessionLost) };
         check_session()?;
         // The caller must see what others have written. The answer also proves that the session lives: otherwise
         // another client could have the lock.
@@ -314,7 +314,7 @@ impl<M: MetaApi> Locks<M> {
         asking: Asking,
     ) -> Result<pb::SetLockReply, ClientError> {
         let op = pb::SetLockOp { delegate: asking.is_alone, ..op };
-        let reply = send_in_order(&*self.meta, Some(session), op).await?;
+        let reply = send_in_order(&self.meta, Some(session), op).await?;
         if reply.recalls {
             self.table.is_now_shared(Ino::new(op.ino));
         }

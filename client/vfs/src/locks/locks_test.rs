@@ -40,7 +40,7 @@ fn granted(attr: Option<pb::Attr>) -> pb::SetLockReply {
     pb::SetLockReply { granted: true, attr, ..Default::default() }
 }
 
-async fn opened(meta: &Arc<FakeMeta>) -> (Arc<Vfs<FakeMeta>>, Fh) {
+async fn opened(meta: &Arc<FakeMeta>) -> (Arc<Vfs>, Fh) {
     let vfs = vfs(meta, VfsOptions::default());
     let fh = vfs.open(CX, Caller::ROOT, INO, Access::of_flags(libc::O_RDWR)).await.expect("opens").fh;
     (vfs, fh)
@@ -51,7 +51,7 @@ fn write_lock(fh: Fh, kind: LockKind) -> LockRequest {
 }
 
 /// Locks the file, and writes four bytes that stay in the buffers.
-async fn written_under_lock(meta: &Arc<FakeMeta>, kind: LockKind) -> (Arc<Vfs<FakeMeta>>, LockRequest) {
+async fn written_under_lock(meta: &Arc<FakeMeta>, kind: LockKind) -> (Arc<Vfs>, LockRequest) {
     let (vfs, fh) = opened(meta).await;
     let lock = write_lock(fh, kind);
     vfs.set_lock(CX, Caller::ROOT, lock, false).await.expect("locks");
@@ -62,7 +62,7 @@ async fn written_under_lock(meta: &Arc<FakeMeta>, kind: LockKind) -> (Arc<Vfs<Fa
     (vfs, lock)
 }
 
-async fn end(vfs: &Arc<Vfs<FakeMeta>>, lock: LockRequest, ending: Ending) -> Result<(), ClientError> {
+async fn end(vfs: &Arc<Vfs>, lock: LockRequest, ending: Ending) -> Result<(), ClientError> {
     let unlock = LockRequest { mode: pb::LockMode::Unlock, ..lock };
     match ending {
         Ending::Unlock => vfs.set_lock(CX, Caller::ROOT, unlock, false).await,

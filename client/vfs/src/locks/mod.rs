@@ -32,7 +32,7 @@ use fence::Fence;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Data, SessionId};
-use holdfast_meta::{MetaApi, MutationContext, own_creds};
+use holdfast_meta::{Meta, MutationContext, own_creds};
 use holdfast_notes::{Found, kinds};
 use holdfast_proto::Op;
 use holdfast_proto::bugs::{Bug, planted};
@@ -44,26 +44,26 @@ use table::LockTable;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Takes and releases the locks of one client.
-pub(crate) struct Locks<M: MetaApi> {
-    meta: Arc<M>,
-    data: Arc<Data<M>>,
+pub(crate) struct Locks {
+    meta: Meta,
+    data: Arc<Data>,
     options: VfsOptions,
     inodes: Arc<Inodes>,
-    pages: Arc<PageCache<M>>,
+    pages: Arc<PageCache>,
     table: Arc<LockTable>,
-    fence: Arc<Fence<M>>,
-    attributes: Arc<Attributes<M>>,
-    writer: Arc<Writer<M>>,
+    fence: Arc<Fence>,
+    attributes: Arc<Attributes>,
+    writer: Arc<Writer>,
     abandoned: Arc<abandoned::Table>,
 }
 
-impl<M: MetaApi> Locks<M> {
+impl Locks {
     pub(crate) fn new(
-        base: &Base<M>,
+        base: &Base,
         table: Arc<LockTable>,
-        fence: Arc<Fence<M>>,
-        attributes: Arc<Attributes<M>>,
-        writer: Arc<Writer<M>>,
+        fence: Arc<Fence>,
+        attributes: Arc<Attributes>,
+        writer: Arc<Writer>,
     ) -> Self {
         Locks {
             meta: base.meta.clone(),
@@ -93,7 +93,7 @@ impl<M: MetaApi> Locks<M> {
         InheritedLocks {
             closed: owners(|owner| owner.is_closed || planted(Bug::DroppedLocks)),
             unsettled: owners(|owner| owner.has_leftovers || !owner.waits.is_empty()),
-            delegated: self.table.resume(found, SessionId::of(&*self.meta)),
+            delegated: self.table.resume(found, SessionId::of(&self.meta)),
         }
     }
 
@@ -120,7 +120,7 @@ pub(crate) struct InheritedLocks {
 
 /// Sends a mutation of locks. An earlier one whose caller has given up must not take effect after it.
 /// `session`: the only one in which it may.
-async fn send_in_order<O: Op>(meta: &impl MetaApi, session: Option<SessionId>, op: O) -> Result<O::Reply, ClientError> {
+async fn send_in_order<O: Op>(meta: &Meta, session: Option<SessionId>, op: O) -> Result<O::Reply, ClientError> {
     meta.outcomes_known().await?;
     let pinned = MutationContext::NONE.pinned_to(session.map(SessionId::get));
     Ok(meta.mutate_in(pinned, &own_creds(), op).await?.reply)

@@ -9,7 +9,6 @@ use crate::{Caller, Fh, LockOwner, RequestContext};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
-use holdfast_meta::MetaApi;
 use holdfast_notes::{Found, kinds};
 use holdfast_proto::limits::LOCK_LAST_BYTE;
 use holdfast_proto::range_lock::Mode;
@@ -18,7 +17,7 @@ use holdfast_proto::range_lock::Mode;
 const OWNER: LockOwner = LockOwner::new(u64::MAX);
 const CLOSE: Close = Close::Descriptor { owner: OWNER };
 
-impl<M: MetaApi> Locks<M> {
+impl Locks {
     /// Waits for the flock of a directory, which the kernel has granted to process `pid` by itself.
     pub(crate) async fn lock_directory(
         &self,

@@ -7,7 +7,7 @@ use super::{Locks, RETRY_INTERVAL};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::{Meta, own_creds};
 use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::features::Feature;
 use holdfast_proto::pb;
@@ -18,12 +18,12 @@ use tokio::time::Instant;
 /// Without locks for so long, a file needs no delegation.
 const UNUSED_MAX: Duration = Duration::from_secs(1);
 
-impl<M: MetaApi> Locks<M> {
+impl Locks {
     /// Requests about the file's locks wait from here on, until the cluster decides.
     pub(crate) fn begin_to_return_locks(&self, ino: Ino) {
         if let Some(returning) = self.table.begin_return(ino) {
             let meta = self.meta.clone();
-            task::spawn(async move { send_return(&*meta, returning).await });
+            task::spawn(async move { send_return(&meta, returning).await });
         }
     }
 
@@ -56,7 +56,7 @@ impl<M: MetaApi> Locks<M> {
                     locks.wait_for_closes_in_the_way(&recall, arrived).await;
                     if locks.delegated_since(ino) == Some(since) {
                         locks.keep_closes_from_retaking(ino);
-                        return_delegation(&*meta, &locks, ino).await;
+                        return_delegation(&meta, &locks, ino).await;
                     }
                 });
             }
@@ -80,7 +80,7 @@ impl<M: MetaApi> Locks<M> {
         task::spawn(async move {
             while let Some(unused) = locks.unused_for(ino, since) {
                 if unused >= UNUSED_MAX {
-                    return return_delegation(&*meta, &locks, ino).await;
+                    return return_delegation(&meta, &locks, ino).await;
                 }
                 tokio::time::sleep(UNUSED_MAX - unused).await;
             }
@@ -88,13 +88,13 @@ impl<M: MetaApi> Locks<M> {
     }
 }
 
-async fn return_delegation<M: MetaApi>(meta: &M, locks: &Arc<LockTable>, ino: Ino) {
+async fn return_delegation(meta: &Meta, locks: &Arc<LockTable>, ino: Ino) {
     if let Some(returning) = locks.begin_return(ino) {
         send_return(meta, returning).await;
     }
 }
 
-async fn send_return<M: MetaApi>(meta: &M, returning: Returning) {
+async fn send_return(meta: &Meta, returning: Returning) {
     let ino = returning.ino;
     let mut delegation = returning.delegation.clone();
     if bugs::planted(Bug::KeptLock) {

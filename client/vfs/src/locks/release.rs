@@ -18,13 +18,12 @@ use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_data::Unsaved;
-use holdfast_meta::MetaApi;
+use holdfast_meta::Meta;
 use holdfast_proto::limits::LOCK_OWNERS_MAX;
 use holdfast_proto::range_lock::{Mode, Range};
 use holdfast_proto::{FsErrno, pb};
-use std::sync::Arc;
 
-impl<M: MetaApi> Locks<M> {
+impl Locks {
     /// All four steps for an unlock. The lock ends also if the caller gets an error: then a task retries.
     pub(crate) async fn release_range(
         &self,
@@ -65,7 +64,7 @@ impl<M: MetaApi> Locks<M> {
         // Lives until the end, so that no delegation begins meanwhile.
         let way = self.table.decide(ino, here).await?;
         if let Way::Cluster(_) = &way {
-            match send_in_order(&*self.meta, None, op).await {
+            match send_in_order(&self.meta, None, op).await {
                 Ok(_) | Err(ClientError::SessionLost | ClientError::Refused(FsErrno::Stale)) => {}
                 Err(error) => return Err(error),
             }
@@ -89,7 +88,7 @@ impl<M: MetaApi> Locks<M> {
 
     /// If the cluster does not answer, the close returns, and a task retries.
     pub(crate) async fn send_release(&self, dropping: Dropping) {
-        let asked = send_release_once(&*self.meta, &dropping).await;
+        let asked = send_release_once(&self.meta, &dropping).await;
         if let Err(error @ ClientError::Unavailable(_)) = &asked {
             tracing::warn!(ino = dropping.ino.get(), %error, "cannot release the locks of a closed file; retrying");
             self.release_in_background(dropping);
@@ -170,7 +169,7 @@ impl<M: MetaApi> Locks<M> {
 }
 
 /// Cancels waits first. A lock that is granted in between is released with the others.
-async fn send_release_once<M: MetaApi>(meta: &M, dropping: &Dropping) -> Result<(), ClientError> {
+async fn send_release_once(meta: &Meta, dropping: &Dropping) -> Result<(), ClientError> {
     let ino = dropping.ino;
     for wait in &dropping.waits {
         send_in_order(meta, None, pb::CancelLockOp { ino: ino.get(), wait: *wait }).await?;
@@ -188,9 +187,9 @@ async fn send_release_once<M: MetaApi>(meta: &M, dropping: &Dropping) -> Result<
 }
 
 /// Tries until the cluster answers. A lock that is not released blocks others for as long as the session lasts.
-async fn retry_send_release<M: MetaApi>(meta: Arc<M>, dropping: Dropping) {
+async fn retry_send_release(meta: Meta, dropping: Dropping) {
     loop {
-        match send_release_once(&*meta, &dropping).await {
+        match send_release_once(&meta, &dropping).await {
             Err(_) if meta.has_stopped() => return,
             Err(ClientError::Unavailable(_)) => tokio::time::sleep(RETRY_INTERVAL).await,
             Ok(()) => return,

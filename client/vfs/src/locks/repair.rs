@@ -10,7 +10,7 @@ use crate::locks::send_in_order;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
-use holdfast_meta::MetaApi;
+use holdfast_meta::Meta;
 use holdfast_proto::pb;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use std::time::Duration;
 /// After a hand-over, the kernel has sent all unanswered requests again within this time.
 const RESENT_WITHIN: Duration = Duration::from_secs(5);
 
-impl<M: MetaApi> Locks<M> {
+impl Locks {
     /// Changes the record of an owner, and starts a task that repairs its leftovers.
     pub(crate) fn repair_locks(&self, ino: Ino, owner: LockOwner, change: impl FnOnce(&mut FileLocks)) {
         let mut begun = None;
@@ -47,7 +47,7 @@ impl<M: MetaApi> Locks<M> {
 
 /// # Errors
 /// The cluster does not answer. After any other error, the session or the file is gone, and has no locks.
-pub(super) async fn run(meta: &impl MetaApi, locks: &Arc<LockTable>, ino: Ino) -> Result<(), ClientError> {
+pub(super) async fn run(meta: &Meta, locks: &Arc<LockTable>, ino: Ino) -> Result<(), ClientError> {
     let next = || locks.next_repair(ino);
     while next().is_some() {
         // A downgrade that came after an unlock would take the lock again.

@@ -32,7 +32,7 @@ use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_common::{HasIno, Ino};
 use holdfast_data::{HasSession, Payload, Scope, SessionId};
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::own_creds;
 use holdfast_proto::{FsErrno, pb};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -57,7 +57,7 @@ fn role_of(handle: &FileHandle, file: u64) -> Option<u64> {
     (attached & (OF_LMDB | OF_DATA | SETS_UP) == OF_LMDB | file).then_some(attached & (SETS_UP - 1))
 }
 
-impl<M: MetaApi> MappingGuard<M> {
+impl MappingGuard {
     /// Takes the lock that attaches a process, and gives its handles the role of this mount.
     ///
     /// # Errors
@@ -215,7 +215,7 @@ impl<M: MetaApi> MappingGuard<M> {
         let (mode, range) = (pb::LockMode::Exclusive.into(), Some(pb::LockRange { first: 0, last: 0 }));
         let ask = pb::GetLockQuery { ino: ino.get(), owner: request.owner.get(), mode, range };
         let held = self.locks.find_lock(ask).await?;
-        Ok(held.is_some_and(|held| held.session() != SessionId::of(&*self.meta)))
+        Ok(held.is_some_and(|held| held.session() != SessionId::of(&self.meta)))
     }
 
     /// The role of the processes that are attached through this mount. None: there are none.
@@ -268,7 +268,7 @@ impl<M: MetaApi> MappingGuard<M> {
     }
 
     fn writer_role(&self) -> u64 {
-        SessionId::of(&*self.meta).get()
+        SessionId::of(&self.meta).get()
     }
 
     fn set_role(&self, fh: Fh, handle: &FileHandle, role: u64) {
@@ -366,7 +366,7 @@ impl<M: MetaApi> MappingGuard<M> {
 
     /// A request for a byte in the range of this session.
     fn own_byte(&self, request: &LockRequest, offset: u64, mode: pb::LockMode) -> LockRequest {
-        let byte = ((SessionId::of(&*self.meta).get() % (1 << 31)) << 32) | offset;
+        let byte = ((SessionId::of(&self.meta).get() % (1 << 31)) << 32) | offset;
         LockRequest { first: byte, last: byte, mode, ..*request }
     }
 }

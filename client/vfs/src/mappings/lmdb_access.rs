@@ -14,7 +14,6 @@ use crate::lock_request::LockRequest;
 use crate::{Caller, Fh, FileHandle, LockOwner, RequestContext};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use holdfast_proto::range_lock::{Mode, Range};
 use holdfast_proto::{FsErrno, pb};
 
@@ -50,7 +49,7 @@ fn missing_bytes(file: &FileLocks) -> Vec<LockRequest> {
     requests.collect()
 }
 
-impl<M: MetaApi> MappingGuard<M> {
+impl MappingGuard {
     /// Call it before a process of a reading mount attaches.
     ///
     /// # Errors

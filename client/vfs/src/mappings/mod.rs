@@ -28,32 +28,27 @@ use crate::{Caller, FileHandle, RequestContext};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::Data;
-use holdfast_meta::MetaApi;
+use holdfast_meta::Meta;
 use holdfast_notes::Found;
 use holdfast_proto::pb;
 use std::sync::Arc;
 use table::{Kind, Table};
 
 /// The guard of one mount.
-pub(crate) struct MappingGuard<M: MetaApi> {
-    meta: Arc<M>,
-    data: Arc<Data<M>>,
+pub(crate) struct MappingGuard {
+    meta: Meta,
+    data: Arc<Data>,
     inodes: Arc<Inodes>,
-    pages: Arc<PageCache<M>>,
+    pages: Arc<PageCache>,
     files: Arc<OpenFiles>,
-    attributes: Arc<Attributes<M>>,
-    fence: Arc<Fence<M>>,
-    locks: Arc<Locks<M>>,
+    attributes: Arc<Attributes>,
+    fence: Arc<Fence>,
+    locks: Arc<Locks>,
     table: Table,
 }
 
-impl<M: MetaApi> MappingGuard<M> {
-    pub(crate) fn new(
-        base: &Base<M>,
-        attributes: Arc<Attributes<M>>,
-        fence: Arc<Fence<M>>,
-        locks: Arc<Locks<M>>,
-    ) -> Self {
+impl MappingGuard {
+    pub(crate) fn new(base: &Base, attributes: Arc<Attributes>, fence: Arc<Fence>, locks: Arc<Locks>) -> Self {
         MappingGuard {
             meta: base.meta.clone(),
             data: base.data.clone(),

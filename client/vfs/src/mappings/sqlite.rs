@@ -14,14 +14,13 @@ use crate::{Caller, FileHandle, RequestContext};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::{HasSession, SessionId};
-use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
 use std::sync::atomic::Ordering;
 
 /// The byte that is locked while the file is mapped (SQLite's os_unix.c: UNIX_SHM_DMS).
 pub(super) const ATTACHED_BYTE: u64 = 128;
 
-impl<M: MetaApi> MappingGuard<M> {
+impl MappingGuard {
     /// Takes the lock that attaches a process to shared memory.
     ///
     /// # Errors
@@ -35,7 +34,7 @@ impl<M: MetaApi> MappingGuard<M> {
         request: &LockRequest,
     ) -> Result<(), ClientError> {
         let _turn = file.turn.lock().await;
-        let session = SessionId::of(&*self.meta);
+        let session = SessionId::of(&self.meta);
         if self.is_attached_elsewhere(handle.ino, request).await? {
             return Err(FsErrno::Again.into());
         }
@@ -60,7 +59,7 @@ impl<M: MetaApi> MappingGuard<M> {
         let mode = pb::LockMode::Exclusive.into();
         let ask = pb::GetLockQuery { ino: ino.get(), owner: request.owner.get(), mode, range };
         let held = self.locks.find_lock(ask).await?;
-        let is_elsewhere = held.is_some_and(|held| held.session() != SessionId::of(&*self.meta));
+        let is_elsewhere = held.is_some_and(|held| held.session() != SessionId::of(&self.meta));
         if is_elsewhere {
             tracing::warn!(
                 ino = ino.get(),

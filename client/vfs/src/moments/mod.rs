@@ -17,7 +17,6 @@ use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_common::{memory, random};
 use holdfast_daemon::task;
-use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock, Weak};
@@ -40,72 +39,72 @@ pub enum Refusal {
 }
 
 /// The backups of a volume.
-pub trait History<M>: Send + Sync {
+pub trait History: Send + Sync {
     /// # Errors
     /// Only with `is_root` may a refusal say anything about the store.
-    fn open(&self, at: i64, is_root: bool) -> BoxFuture<'_, Result<PastState<M>, Refusal>>;
+    fn open(&self, at: i64, is_root: bool) -> BoxFuture<'_, Result<PastState, Refusal>>;
 
     fn saved(&self) -> BoxFuture<'_, Result<pb::PastSaved, ClientError>>;
 }
 
 /// What a moment shows.
-pub(crate) enum Source<M> {
+pub(crate) enum Source {
     /// The state of a second since 1970. With `accepts_earlier`, a gap of the backups gives the last state before it.
     Backups { at: i64, accepts_earlier: bool },
     /// A snapshot, in the state of the present.
-    Snapshot(PastState<M>),
+    Snapshot(PastState),
 }
 
 /// The place of one moment, from before it is opened.
-struct Place<M> {
+struct Place {
     id: u64,
     uid: u32,
     /// The directory through which it was opened.
     fh: Fh,
     ended: Arc<Notify>,
-    moment: Weak<Moment<M>>,
+    moment: Weak<Moment>,
     last_use: Instant,
 }
 
-impl<M> Place<M> {
+impl Place {
     /// Only the task that keeps the moment has it, and no request or walk.
     fn is_idle(&self) -> bool {
         self.moment.strong_count() == 1 && self.last_use.elapsed() >= YIELDS_AFTER
     }
 }
 
-type Places<M> = Arc<Mutex<Vec<Place<M>>>>;
+type Places = Arc<Mutex<Vec<Place>>>;
 
 /// Frees a place when it is dropped.
-struct Taken<M> {
-    places: Places<M>,
+struct Taken {
+    places: Places,
     id: u64,
 }
 
-impl<M> Drop for Taken<M> {
+impl Drop for Taken {
     fn drop(&mut self) {
         self.places.lock().retain(|place| place.id != self.id);
     }
 }
 
-pub struct Moments<M> {
-    history: OnceLock<Arc<dyn History<M>>>,
-    places: Places<M>,
+pub struct Moments {
+    history: OnceLock<Arc<dyn History>>,
+    places: Places,
 }
 
-impl<M: MetaApi> Moments<M> {
+impl Moments {
     pub(crate) fn new() -> Self {
         Moments { history: OnceLock::new(), places: Arc::default() }
     }
 
     /// Only the first call counts.
-    pub fn set_history(&self, history: Arc<dyn History<M>>) {
+    pub fn set_history(&self, history: Arc<dyn History>) {
         self.history.get_or_init(|| history);
     }
 
     /// # Errors
     /// EROFS: this client shows a past moment itself.
-    pub(crate) fn history(&self) -> Result<Arc<dyn History<M>>, ClientError> {
+    pub(crate) fn history(&self) -> Result<Arc<dyn History>, ClientError> {
         Ok(self.history.get().cloned().ok_or(FsErrno::ROFs)?)
     }
 
@@ -117,9 +116,9 @@ impl<M: MetaApi> Moments<M> {
         &self,
         fh: Fh,
         uid: u32,
-        present: Present<M>,
-        source: Source<M>,
-    ) -> Result<Result<Arc<Moment<M>>, Refusal>, ClientError> {
+        present: Present,
+        source: Source,
+    ) -> Result<Result<Arc<Moment>, Refusal>, ClientError> {
         let history = self.history()?;
         let ended = Arc::<Notify>::default();
         let taken = self.take_place(fh, uid, ended.clone())?;
@@ -158,7 +157,7 @@ impl<M: MetaApi> Moments<M> {
         told.await.map_err(|_| FsErrno::Io.into())
     }
 
-    fn take_place(&self, fh: Fh, uid: u32, ended: Arc<Notify>) -> Result<Taken<M>, FsErrno> {
+    fn take_place(&self, fh: Fh, uid: u32, ended: Arc<Notify>) -> Result<Taken, FsErrno> {
         let places_max = (memory::limit() / MEMORY_FOR_ONE).clamp(1, MOMENTS_MAX) as usize;
         let mut places = self.places.lock();
         let has_one = places.iter().any(|place| place.uid == uid);
@@ -178,7 +177,7 @@ impl<M: MetaApi> Moments<M> {
     ///
     /// # Errors
     /// ESTALE: it has ended, or an earlier process of the mount has opened it.
-    pub(crate) fn get(&self, id: u64, uid: u32) -> Result<Arc<Moment<M>>, ClientError> {
+    pub(crate) fn get(&self, id: u64, uid: u32) -> Result<Arc<Moment>, ClientError> {
         let mut places = self.places.lock();
         let place = places.iter_mut().find(|place| place.id == id && place.uid == uid).ok_or(FsErrno::Stale)?;
         place.last_use = Instant::now();

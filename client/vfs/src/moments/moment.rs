@@ -18,7 +18,7 @@ use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
 use holdfast_common::{Ino, memory};
 use holdfast_data::{Data, Seek};
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::{Meta, own_creds};
 use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::limits::MOVE_DEPTH_MAX;
 use holdfast_proto::pb::{self, FileKind};
@@ -39,9 +39,9 @@ const READ_BYTES_MIN: u64 = 1 << 20;
 const CACHED_VERDICTS_MAX: usize = 65_536;
 
 /// A state from the backups.
-pub struct PastState<M> {
-    pub meta: Arc<M>,
-    pub data: Arc<Data<M>>,
+pub struct PastState {
+    pub meta: Meta,
+    pub data: Arc<Data>,
     /// When it was saved, in seconds since 1970.
     pub time: i64,
     /// Set if the backups lack the asked time, and this is the last state before it: the line that refuses it.
@@ -50,16 +50,16 @@ pub struct PastState<M> {
     pub close: BoxFuture<'static, ()>,
 }
 
-pub(crate) struct Moment<M> {
+pub(crate) struct Moment {
     pub id: u64,
-    pub meta: Arc<M>,
+    pub meta: Meta,
     pub time: i64,
     pub is_snapshot: bool,
-    present: Present<M>,
+    present: Present,
     /// Whether the user may read an inode, by a keyed hash of its number and its link. An undo replaces inodes while it
     /// still reads their past, so a second check could find them gone.
     verdicts: Mutex<Lru<u64, bool, CACHED_VERDICTS_MAX>>,
-    data: Arc<Data<M>>,
+    data: Arc<Data>,
     close: Mutex<Option<BoxFuture<'static, ()>>>,
     /// The secret of the tickets.
     key: RandomState,
@@ -69,14 +69,8 @@ pub(crate) struct Moment<M> {
     _place: Box<dyn Send + Sync>,
 }
 
-impl<M: MetaApi> Moment<M> {
-    pub fn new(
-        id: u64,
-        state: PastState<M>,
-        is_snapshot: bool,
-        present: Present<M>,
-        place: Box<dyn Send + Sync>,
-    ) -> Self {
+impl Moment {
+    pub fn new(id: u64, state: PastState, is_snapshot: bool, present: Present, place: Box<dyn Send + Sync>) -> Self {
         let PastState { meta, data, time, close, .. } = state;
         Moment {
             id,
@@ -140,7 +134,7 @@ impl<M: MetaApi> Moment<M> {
     }
 
     async fn could_search(&self, dir: &pb::Attr) -> Result<(), ClientError> {
-        if self.rights().allow_in(&*self.meta, dir, X_OK).await? { Ok(()) } else { Err(FsErrno::Access.into()) }
+        if self.rights().allow_in(&self.meta, dir, X_OK).await? { Ok(()) } else { Err(FsErrno::Access.into()) }
     }
 
     /// Whether the user gets the contents of an inode that she could look up. `file` may have one of its names.
@@ -170,7 +164,7 @@ impl<M: MetaApi> Moment<M> {
             return Ok(true);
         }
         // A mask also hides the earlier files of its name, which may be gone.
-        if namespace.has_mounts_below(attr.ino) || !self.rights().allow_in(&*self.meta, attr, wanted).await? {
+        if namespace.has_mounts_below(attr.ino) || !self.rights().allow_in(&self.meta, attr, wanted).await? {
             return Ok(false);
         }
         if self.is_snapshot {

@@ -10,11 +10,10 @@ use crate::permissions::rights::Rights;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::{Meta, own_creds};
 use holdfast_proto::limits::MOVE_DEPTH_MAX;
 use holdfast_proto::{FsErrno, ROOT_INO, TRASH_INO, pb};
 use parking_lot::Mutex;
-use std::sync::Arc;
 
 const CACHED_DIRS_MAX: usize = 16_384;
 
@@ -45,15 +44,15 @@ pub(super) struct Link {
     pub name: Bytes,
 }
 
-pub(crate) struct Present<M> {
-    meta: Arc<M>,
+pub(crate) struct Present {
+    meta: Meta,
     pub rights: Rights,
     pub namespace: Namespace,
     dirs: Mutex<Lru<u64, Reach, CACHED_DIRS_MAX>>,
 }
 
-impl<M: MetaApi> Present<M> {
-    pub fn new(meta: Arc<M>, rights: Rights, namespace: Namespace) -> Self {
+impl Present {
+    pub fn new(meta: Meta, rights: Rights, namespace: Namespace) -> Self {
         Present { meta, rights, namespace, dirs: Mutex::default() }
     }
 
@@ -98,7 +97,7 @@ impl<M: MetaApi> Present<M> {
         if above == Reach::InTrash || entry.ino == TRASH_INO {
             return Ok(Reach::InTrash);
         }
-        if above == Reach::Forbidden || !self.rights.allow_in(&*self.meta, entry, wanted).await? {
+        if above == Reach::Forbidden || !self.rights.allow_in(&self.meta, entry, wanted).await? {
             return Ok(Reach::Forbidden);
         }
         let is_shown = self.namespace.shows(entry.ino, above == Reach::Searchable);

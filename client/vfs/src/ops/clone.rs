@@ -3,9 +3,10 @@
 use crate::permissions::namespace::Namespace;
 use crate::permissions::{W_OK, X_OK};
 use crate::{Caller, Jobs, RequestContext, Vfs, wire_name};
+use futures::future::BoxFuture;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, MutationContext};
+use holdfast_meta::MutationContext;
 use holdfast_proto::{FsErrno, pb};
 use std::time::{Duration, Instant};
 
@@ -14,43 +15,45 @@ const CALL_MAX: Duration = Duration::from_millis(500);
 /// A clone needs no object store, so it does not wait for the end of an outage.
 const PACK_TIMEOUT: Duration = Duration::from_secs(10);
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// Does as much of a clone as can be done in one call. `id` is 0 at first, and then that of the last reply. The
     /// clone has its name when the reply says that it is whole.
     ///
     /// # Errors
     /// Those of proto/clone.proto. ENOTEMPTY: the source has mounts below it in the caller's namespace. ENXIO: the
     /// mount cannot find the source there.
-    pub async fn clone_tree(
-        &self,
-        cx: RequestContext<'_>,
+    pub fn clone_tree<'a>(
+        &'a self,
+        cx: RequestContext<'a>,
         caller: Caller,
         op: pb::BeginCloneOp,
         id: u64,
-    ) -> Result<pb::CloneReply, ClientError> {
-        self.writable()?;
-        let session = self.fence.may_change(cx, caller.pid).await?;
-        self.access(caller, Ino::new(op.parent), W_OK | X_OK).await?;
-        if id == 0 {
-            Box::pin(self.pack_for_clone()).await;
-            // The stage would not know that the copies need its blocks.
-            self.data.drain_stage(Some(Ino::new(op.ino))).await?;
-            Box::pin(self.refuse_masked_source(&caller, Ino::new(op.ino))).await?;
-        }
-        let (creds, parent, name) = (caller.creds_with_groups(), op.parent, wire_name(op.name.clone())?);
-        let id = if id == 0 { self.meta.mutate_in(cx.mutation(None), &creds, op).await?.reply.id } else { id };
-        let done = self.clone_steps(cx.mutation(session), &creds, pb::FinishCloneOp { id, parent, name }).await;
-        if matches!(done, Err(ClientError::Refused(_)))
-            && let Err(error) = self.meta.mutate(&creds, pb::CancelCloneOp { id }).await
-        {
-            tracing::debug!(%error, "a clone is not cancelled: the leader gives it up by itself");
-        }
-        done
+    ) -> BoxFuture<'a, Result<pb::CloneReply, ClientError>> {
+        Box::pin(async move {
+            self.writable()?;
+            let session = self.fence.may_change(cx, caller.pid).await?;
+            self.access(caller, Ino::new(op.parent), W_OK | X_OK).await?;
+            if id == 0 {
+                Box::pin(self.pack_for_clone()).await;
+                // The stage would not know that the copies need its blocks.
+                self.data.drain_stage(Some(Ino::new(op.ino))).await?;
+                Box::pin(self.refuse_masked_source(&caller, Ino::new(op.ino))).await?;
+            }
+            let (creds, parent, name) = (caller.creds_with_groups(), op.parent, wire_name(op.name.clone())?);
+            let id = if id == 0 { self.meta.mutate_in(cx.mutation(None), &creds, op).await?.reply.id } else { id };
+            let done = self.clone_steps(cx.mutation(session), &creds, pb::FinishCloneOp { id, parent, name }).await;
+            if matches!(done, Err(ClientError::Refused(_)))
+                && let Err(error) = self.meta.mutate(&creds, pb::CancelCloneOp { id }).await
+            {
+                tracing::debug!(%error, "a clone is not cancelled: the leader gives it up by itself");
+            }
+            done
+        })
     }
 
     /// None: /proc does not show the caller.
     pub(super) async fn namespace_of(&self, caller: &Caller) -> Result<Option<Namespace>, ClientError> {
-        Namespace::of(caller, &*self.meta, self.root(), self.device.get().copied()).await
+        Namespace::of(caller, &self.meta, self.root(), self.device.get().copied()).await
     }
 
     /// The cluster would also copy the files that a mount hides from the caller.
@@ -69,7 +72,7 @@ impl<M: MetaApi> Vfs<M> {
             return Ok(());
         }
         match namespace {
-            Some(namespace) if namespace.shows_dir(&*self.meta, self.root(), source.get()).await? => Ok(()),
+            Some(namespace) if namespace.shows_dir(&self.meta, self.root(), source.get()).await? => Ok(()),
             _ => Err(FsErrno::NxIo.into()),
         }
     }

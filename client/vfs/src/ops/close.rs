@@ -4,26 +4,28 @@
 
 use crate::inodes::file_locks::Close;
 use crate::{Fh, LockOwner, Vfs};
+use futures::future::BoxFuture;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Scope, Unsaved};
-use holdfast_meta::MetaApi;
 use holdfast_notes::kinds::Closing;
 use holdfast_proto::range_lock::Mode;
 use std::time::Instant;
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// # Errors
     /// ENOSPC, EDQUOT. EIO: the file has lost data.
-    pub async fn flush(&self, fh: Fh) -> Result<(), ClientError> {
-        let handle = self.files.file(fh)?;
-        if !handle.writable {
-            return Ok(());
-        }
-        self.writer.hear_losses();
-        self.data.flush_handle(&handle.file, Unsaved::StaysAtSync).await?;
-        self.writer.note_saved(handle.ino);
-        Ok(())
+    pub fn flush(&self, fh: Fh) -> BoxFuture<'_, Result<(), ClientError>> {
+        Box::pin(async move {
+            let handle = self.files.file(fh)?;
+            if !handle.writable {
+                return Ok(());
+            }
+            self.writer.hear_losses();
+            self.data.flush_handle(&handle.file, Unsaved::StaysAtSync).await?;
+            self.writer.note_saved(handle.ino);
+            Ok(())
+        })
     }
 
     /// Call it before `close`, while the thread waits. The request proves that its writes have returned.
@@ -56,32 +58,34 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// As `flush`.
-    pub async fn close(&self, Closing { fh, owner, exiting }: Closing) -> Result<(), ClientError> {
-        let fh = Fh(fh);
-        let owner = LockOwner::new(owner);
-        if self.internal.has(fh) {
-            return Ok(());
-        }
-        let handle = self.files.file(fh)?;
-        self.locks.discard_fenced_at_close(handle.ino, fh, owner).await;
-        if self.locks.ending_lock(handle.ino, Close::Descriptor { owner }).is_some() {
-            // While the lock is still on record, so that it is reclaimed if the session is lost meanwhile.
-            Box::pin(self.writer.save_data_before_close(exiting)).await;
-            // The next flush reports a failure.
-            let _ = Box::pin(self.data.flush_scope(Scope::File(handle.ino))).await;
-        }
-        let release = self.locks.begin_release(handle.ino, Close::Descriptor { owner });
-        let mut flushed = self.writer.flush_for_release(&handle, release.strongest, Unsaved::GoesIfOwn).await;
-        if handle.writable {
-            self.files.note_close(fh);
-            self.pages.update(handle.ino, |pages| pages.has_direct_writer = false);
-            flushed = handle.file.check_times().and(flushed);
-            if flushed.is_ok() {
-                flushed = self.data.secure_staged(&handle.file).await;
+    pub fn close(&self, Closing { fh, owner, exiting }: Closing) -> BoxFuture<'_, Result<(), ClientError>> {
+        Box::pin(async move {
+            let fh = Fh(fh);
+            let owner = LockOwner::new(owner);
+            if self.internal.has(fh) {
+                return Ok(());
             }
-        }
-        self.locks.finish_release(release).await;
-        self.locks.expect_last_close(handle.ino, fh).await;
-        flushed
+            let handle = self.files.file(fh)?;
+            self.locks.discard_fenced_at_close(handle.ino, fh, owner).await;
+            if self.locks.ending_lock(handle.ino, Close::Descriptor { owner }).is_some() {
+                // While the lock is still on record, so that it is reclaimed if the session is lost meanwhile.
+                Box::pin(self.writer.save_data_before_close(exiting)).await;
+                // The next flush reports a failure.
+                let _ = Box::pin(self.data.flush_scope(Scope::File(handle.ino))).await;
+            }
+            let release = self.locks.begin_release(handle.ino, Close::Descriptor { owner });
+            let mut flushed = self.writer.flush_for_release(&handle, release.strongest, Unsaved::GoesIfOwn).await;
+            if handle.writable {
+                self.files.note_close(fh);
+                self.pages.update(handle.ino, |pages| pages.has_direct_writer = false);
+                flushed = handle.file.check_times().and(flushed);
+                if flushed.is_ok() {
+                    flushed = self.data.secure_staged(&handle.file).await;
+                }
+            }
+            self.locks.finish_release(release).await;
+            self.locks.expect_last_close(handle.ino, fh).await;
+            flushed
+        })
     }
 }

@@ -3,9 +3,10 @@
 use super::readdir::is_unlisted;
 use crate::permissions::{R_OK, X_OK};
 use crate::{Caller, Fh, Vfs};
+use futures::future::BoxFuture;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::{Meta, own_creds};
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::name::{cookie, rank};
 use holdfast_proto::pb;
@@ -14,7 +15,7 @@ use holdfast_proto::pb;
 const RANGE_BYTES: u64 = 64 * CHUNK_BYTES as u64;
 
 /// Snapshots inside a tree are no part of it, and neither is the hidden directory that has them.
-pub(super) async fn is_compared(meta: &impl MetaApi, entry: &pb::Digest) -> Result<bool, ClientError> {
+pub(super) async fn is_compared(meta: &Meta, entry: &pb::Digest) -> Result<bool, ClientError> {
     Ok(!entry.is_snapshot && !is_unlisted(meta, &entry.name, entry.kind(), Ino::new(entry.ino)).await?)
 }
 
@@ -29,7 +30,7 @@ pub(super) fn is_behind(name: &[u8], last: &[u8]) -> bool {
     last.is_empty() || rank(name) > rank(last)
 }
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// The next names of an open directory behind a name. Only the last page can be empty.
     ///
     /// # Errors
@@ -44,7 +45,7 @@ impl<M: MetaApi> Vfs<M> {
             let next = page.entries.last().filter(|_| !page.end).map(|last| cookie(&last.name));
             let mut records = Vec::new();
             for digest in page.entries {
-                if is_behind(&digest.name, behind) && is_compared(&*self.meta, &digest).await? {
+                if is_behind(&digest.name, behind) && is_compared(&self.meta, &digest).await? {
                     records.push(pb::WalkRecord { digest: Some(digest), ..Default::default() });
                 }
             }
@@ -59,22 +60,24 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// EBADF.
-    pub async fn pieces(&self, fh: Fh, from: u64) -> Result<pb::ReadSlicesReply, ClientError> {
-        let ask = pb::ReadSlicesQuery {
-            ino: self.files.file(fh)?.ino.get(),
-            from,
-            to: from.saturating_add(RANGE_BYTES),
-            ahead: 0,
-        };
-        let pb::ReadSlicesReply { slices, end, .. } = self.meta.query(&own_creds(), ask).await?.reply;
-        let bare = |pb::Piece { chunk, chunk_offset, len, slice_id, slice_offset, .. }| pb::Piece {
-            chunk,
-            chunk_offset,
-            len,
-            slice_id,
-            slice_offset,
-            ..pb::Piece::default()
-        };
-        Ok(pb::ReadSlicesReply { slices: slices.into_iter().map(bare).collect(), end, ..Default::default() })
+    pub fn pieces(&self, fh: Fh, from: u64) -> BoxFuture<'_, Result<pb::ReadSlicesReply, ClientError>> {
+        Box::pin(async move {
+            let ask = pb::ReadSlicesQuery {
+                ino: self.files.file(fh)?.ino.get(),
+                from,
+                to: from.saturating_add(RANGE_BYTES),
+                ahead: 0,
+            };
+            let pb::ReadSlicesReply { slices, end, .. } = self.meta.query(&own_creds(), ask).await?.reply;
+            let bare = |pb::Piece { chunk, chunk_offset, len, slice_id, slice_offset, .. }| pb::Piece {
+                chunk,
+                chunk_offset,
+                len,
+                slice_id,
+                slice_offset,
+                ..pb::Piece::default()
+            };
+            Ok(pb::ReadSlicesReply { slices: slices.into_iter().map(bare).collect(), end, ..Default::default() })
+        })
     }
 }

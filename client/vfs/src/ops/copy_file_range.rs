@@ -2,10 +2,10 @@
 
 use crate::pages::page_bytes;
 use crate::{Caller, Fh, FileHandle, RequestContext, Vfs};
+use futures::future::BoxFuture;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
-use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, Op, pb};
 use std::ops::Range;
 
@@ -16,64 +16,66 @@ pub struct Spot {
     pub offset: u64,
 }
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// Returns the bytes copied. They are fewer than `len` at the end of the source, or if a later part failed.
     ///
     /// # Errors
     /// EBADF (also: the target is not open for writing), EINVAL (overlapping ranges of one file), EFBIG, ENOSPC. EIO:
     /// earlier writes to one of the files could not be made durable. EXDEV: the kernel must read and write.
-    pub async fn copy_file_range(
-        &self,
-        cx: RequestContext<'_>,
+    pub fn copy_file_range<'a>(
+        &'a self,
+        cx: RequestContext<'a>,
         caller: Caller,
         from: Spot,
         to: Spot,
         len: u64,
-    ) -> Result<u64, ClientError> {
-        let (source, target) = (self.files.file(from.fh)?, self.files.file(to.fh)?);
-        if !target.writable {
-            return Err(FsErrno::BadF.into());
-        }
-        let replaced = to.offset..to.offset.saturating_add(len);
-        if self.pages.kernel().is_some() && self.endangers_mapping(to.fh, &target, &replaced) {
-            return Err(FsErrno::XDev.into());
-        }
-        let _resizing = self.pages.resizing(target.ino).await;
-        let _unrecorded = self.pages.forgetting_pages(target.ino, replaced);
-        // The server knows only committed data. And earlier writes to the target must not hide the copy.
-        self.data.flush_scope(Scope::File(source.ino)).await?;
-        self.data.flush_scope(Scope::File(target.ino)).await?;
-        // The stage would not know that the target needs these blocks. After EXDEV, the kernel reads and writes.
-        if self.data.has_staged(source.ino) {
-            return Err(FsErrno::XDev.into());
-        }
-        let mut done = 0;
-        while done < len {
-            let op = pb::CopyFileRangeOp {
-                ino_in: source.ino.get(),
-                offset_in: from.offset + done,
-                ino_out: target.ino.get(),
-                offset_out: to.offset + done,
-                len: len - done,
-                expected_version: None,
-            };
-            match self.change_range(cx, &caller, target.ino, op, len - done).await {
-                Ok(0) => break,
-                Ok(more) => done += more,
-                Err(error) if done == 0 => return Err(error),
-                Err(error) => {
-                    tracing::warn!(%error, done, "a copy ended early");
-                    break;
+    ) -> BoxFuture<'a, Result<u64, ClientError>> {
+        Box::pin(async move {
+            let (source, target) = (self.files.file(from.fh)?, self.files.file(to.fh)?);
+            if !target.writable {
+                return Err(FsErrno::BadF.into());
+            }
+            let replaced = to.offset..to.offset.saturating_add(len);
+            if self.pages.kernel().is_some() && self.endangers_mapping(to.fh, &target, &replaced) {
+                return Err(FsErrno::XDev.into());
+            }
+            let _resizing = self.pages.resizing(target.ino).await;
+            let _unrecorded = self.pages.forgetting_pages(target.ino, replaced);
+            // The server knows only committed data. And earlier writes to the target must not hide the copy.
+            self.data.flush_scope(Scope::File(source.ino)).await?;
+            self.data.flush_scope(Scope::File(target.ino)).await?;
+            // The stage would not know that the target needs these blocks. After EXDEV, the kernel reads and writes.
+            if self.data.has_staged(source.ino) {
+                return Err(FsErrno::XDev.into());
+            }
+            let mut done = 0;
+            while done < len {
+                let op = pb::CopyFileRangeOp {
+                    ino_in: source.ino.get(),
+                    offset_in: from.offset + done,
+                    ino_out: target.ino.get(),
+                    offset_out: to.offset + done,
+                    len: len - done,
+                    expected_version: None,
+                };
+                match self.change_range(cx, &caller, target.ino, op, len - done).await {
+                    Ok(0) => break,
+                    Ok(more) => done += more,
+                    Err(error) if done == 0 => return Err(error),
+                    Err(error) => {
+                        tracing::warn!(%error, done, "a copy ended early");
+                        break;
+                    }
                 }
             }
-        }
-        // The kernel drops the pages of the copy, and clears none.
-        self.data.changed_by_request(target.ino, 0..0);
-        if target.syncs {
-            self.sync_change(cx, to.fh, &target).await?;
-        }
-        self.pages.extended(target.ino, caller.pid, if done > 0 { to.offset + done } else { 0 });
-        Ok(done)
+            // The kernel drops the pages of the copy, and clears none.
+            self.data.changed_by_request(target.ino, 0..0);
+            if target.syncs {
+                self.sync_change(cx, to.fh, &target).await?;
+            }
+            self.pages.extended(target.ino, caller.pid, if done > 0 { to.offset + done } else { 0 });
+            Ok(done)
+        })
     }
 
     /// After a copy, the kernel discards each page that the copy touches, with all that a mapping has stored there

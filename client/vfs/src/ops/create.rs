@@ -4,48 +4,49 @@ use crate::permissions::{R_OK, W_OK, X_OK, check_flags};
 use crate::writer::Closing;
 use crate::{Access, AskedMode, Caller, Maker, Opened, RequestContext, SetattrRequest, Vfs, attr_of, wire_name};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_common::{HasIno, Ino};
-use holdfast_meta::MetaApi;
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::{FsErrno, Op};
 use std::time::Instant;
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// `flags` are those of open(2).
     ///
     /// # Errors
     /// EEXIST (O_EXCL), ENOENT, ENOTDIR, EACCES, ENOSPC, EROFS, ENAMETOOLONG.
-    pub async fn create(
-        &self,
-        cx: RequestContext<'_>,
-        maker: impl Into<Maker>,
+    pub fn create<'a>(
+        &'a self,
+        cx: RequestContext<'a>,
+        maker: Maker,
         parent: Ino,
         name: Bytes,
         asked: AskedMode,
         flags: i32,
-    ) -> Result<(pb::Attr, Opened), ClientError> {
-        let maker = maker.into();
-        let caller = maker.caller;
-        self.writable()?;
-        self.writer.refuse_if(Closing::RefusesOpens)?;
-        self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
-        let AskedMode { mode, umask } = asked.clean();
-        let exclusive = flags & libc::O_EXCL != 0;
-        let op = pb::CreateOp { parent: parent.get(), name: wire_name(name.clone())?, mode, exclusive, umask };
-        let reply = self.create_counted(cx, &maker, parent, mode, op).await?;
-        let created = reply.created;
-        let mut attr = attr_of(reply)?;
-        self.mappings.note(parent, &name, attr.ino());
-        let opening = self.files.counted_opening(attr.ino());
-        if !created {
-            attr = self.admit_existing(cx, caller, attr, flags).await?;
-        } else {
-            self.inodes.stamped(attr.ino(), Instant::now());
-        }
-        opening.keep();
-        let opened = self.opened_by_create(cx, caller.pid, &attr, Access::of_flags(flags), created).await;
-        Ok((attr, opened))
+    ) -> BoxFuture<'a, Result<(pb::Attr, Opened), ClientError>> {
+        Box::pin(async move {
+            let caller = maker.caller;
+            self.writable()?;
+            self.writer.refuse_if(Closing::RefusesOpens)?;
+            self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
+            let AskedMode { mode, umask } = asked.clean();
+            let exclusive = flags & libc::O_EXCL != 0;
+            let op = pb::CreateOp { parent: parent.get(), name: wire_name(name.clone())?, mode, exclusive, umask };
+            let reply = self.create_counted(cx, &maker, parent, mode, op).await?;
+            let created = reply.created;
+            let mut attr = attr_of(reply)?;
+            self.mappings.note(parent, &name, attr.ino());
+            let opening = self.files.counted_opening(attr.ino());
+            if !created {
+                attr = self.admit_existing(cx, caller, attr, flags).await?;
+            } else {
+                self.inodes.stamped(attr.ino(), Instant::now());
+            }
+            opening.keep();
+            let opened = self.opened_by_create(cx, caller.pid, &attr, Access::of_flags(flags), created).await;
+            Ok((attr, opened))
+        })
     }
 
     /// Sends the operation. Counts the open before the create counts as ended, so that no question about orphans misses

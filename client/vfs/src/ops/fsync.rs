@@ -2,22 +2,24 @@
 //! Without `writeback`, operations on names are there when they return. Afterwards the file shows all earlier commits.
 
 use crate::{Fh, FileHandle, RequestContext, Vfs};
+use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Scope, Unsaved};
-use holdfast_meta::MetaApi;
 use holdfast_notes::kinds;
 use holdfast_proto::FsErrno;
 use std::sync::atomic::Ordering;
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// # Errors
     /// As `flush`. EIO: a lock was lost, or written data, or operations that the mount had answered.
-    pub async fn fsync(&self, cx: RequestContext<'_>, fh: Fh) -> Result<(), ClientError> {
-        reported_earlier(cx)?;
-        let handle = self.files.file(fh)?;
-        // The kernel has locked the inode, so no write is under way.
-        handle.file.append_call_ended();
-        self.pages.holding_lock(handle.ino, cx.id(), || self.save_and_refresh(cx, fh, &handle)).await
+    pub fn fsync<'a>(&'a self, cx: RequestContext<'a>, fh: Fh) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            reported_earlier(cx)?;
+            let handle = self.files.file(fh)?;
+            // The kernel has locked the inode, so no write is under way.
+            handle.file.append_call_ended();
+            self.pages.holding_lock(handle.ino, cx.id(), || self.save_and_refresh(cx, fh, &handle)).await
+        })
     }
 
     /// Makes a change durable after which the kernel sends no fsync, as with O_SYNC past its pages.
@@ -66,23 +68,25 @@ impl<M: MetaApi> Vfs<M> {
 
     /// # Errors
     /// EIO: operations that the mount had answered are lost. Each descriptor hears of it once.
-    pub async fn fsync_dir(&self, cx: RequestContext<'_>, fh: Fh) -> Result<(), ClientError> {
-        reported_earlier(cx)?;
-        let dir = self.files.dir(fh)?;
-        self.directory_locks.note_use(fh);
-        let ended = self.meta.barrier().await.and(self.data.drain_stage(Some(dir.ino)).await);
-        let (ended, losses) = (ended.and(self.writer.take_unsynced(cx, dir.ino)), self.meta.losses());
-        if dir.losses.swap(losses, Ordering::AcqRel) == losses {
-            return ended;
-        }
-        let error = ClientError::WritebackLost;
-        self.files.note_reported(
-            cx,
-            fh,
-            &kinds::Dir { ino: dir.ino.get(), keeps_atime: dir.keeps_atime, losses },
-            &error,
-        );
-        Err(error)
+    pub fn fsync_dir<'a>(&'a self, cx: RequestContext<'a>, fh: Fh) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            reported_earlier(cx)?;
+            let dir = self.files.dir(fh)?;
+            self.directory_locks.note_use(fh);
+            let ended = self.meta.barrier().await.and(self.data.drain_stage(Some(dir.ino)).await);
+            let (ended, losses) = (ended.and(self.writer.take_unsynced(cx, dir.ino)), self.meta.losses());
+            if dir.losses.swap(losses, Ordering::AcqRel) == losses {
+                return ended;
+            }
+            let error = ClientError::WritebackLost;
+            self.files.note_reported(
+                cx,
+                fh,
+                &kinds::Dir { ino: dir.ino.get(), keeps_atime: dir.keeps_atime, losses },
+                &error,
+            );
+            Err(error)
+        })
     }
 }
 

@@ -3,24 +3,26 @@
 use crate::permissions::{W_OK, X_OK};
 use crate::{Caller, RequestContext, Vfs, attr_of, wire_name};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Scope, Sharing};
-use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// # Errors
     /// EEXIST, EPERM (a directory), EMLINK, ENOENT (also: the file has no name left), EROFS, ENAMETOOLONG.
-    pub async fn link(
-        &self,
-        cx: RequestContext<'_>,
+    pub fn link<'a>(
+        &'a self,
+        cx: RequestContext<'a>,
         caller: Caller,
         ino: Ino,
         new_parent: Ino,
         new_name: Bytes,
-    ) -> Result<pb::Attr, ClientError> {
-        self.pages.keeping_size(cx, ino, caller.pid, || self.add_name(cx, caller, ino, new_parent, new_name)).await
+    ) -> BoxFuture<'a, Result<pb::Attr, ClientError>> {
+        Box::pin(async move {
+            self.pages.keeping_size(cx, ino, caller.pid, || self.add_name(cx, caller, ino, new_parent, new_name)).await
+        })
     }
 
     async fn add_name(
@@ -53,15 +55,22 @@ impl<M: MetaApi> Vfs<M> {
 
     /// # Errors
     /// Those of `RelinkOp`.
-    pub async fn relink(&self, cx: RequestContext<'_>, caller: Caller, op: pb::RelinkOp) -> Result<(), ClientError> {
-        self.writable()?;
-        let op = pb::RelinkOp { new_name: wire_name(op.new_name)?, ..op };
-        self.fence.change(cx, &caller, &caller.creds(), op.clone()).await?;
-        self.tell_kernel_of(Ino::new(op.new_parent), &op.new_name).await;
-        if op.hour != 0 {
-            self.tell_kernel_of(Ino::new(op.hour), &op.entry).await;
-        }
-        self.pages.drop_attr(Ino::new(op.ino));
-        Ok(())
+    pub fn relink<'a>(
+        &'a self,
+        cx: RequestContext<'a>,
+        caller: Caller,
+        op: pb::RelinkOp,
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            self.writable()?;
+            let op = pb::RelinkOp { new_name: wire_name(op.new_name)?, ..op };
+            self.fence.change(cx, &caller, &caller.creds(), op.clone()).await?;
+            self.tell_kernel_of(Ino::new(op.new_parent), &op.new_name).await;
+            if op.hour != 0 {
+                self.tell_kernel_of(Ino::new(op.hour), &op.entry).await;
+            }
+            self.pages.drop_attr(Ino::new(op.ino));
+            Ok(())
+        })
     }
 }

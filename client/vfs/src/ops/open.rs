@@ -6,83 +6,85 @@ use crate::locks::directories::Intent;
 use crate::permissions::{R_OK, W_OK, check_flags};
 use crate::writer::Closing;
 use crate::{Access, Caller, Fh, FileHandle, Opened, Owners, RequestContext, Vfs, attr_of, internal};
+use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_common::{HasIno, Ino};
-use holdfast_meta::MetaApi;
 use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::{FsErrno, pb};
 use std::time::Instant;
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// The kernel has checked permissions. It sends O_TRUNC later, as a setattr of size 0.
     ///
     /// # Errors
     /// ENOENT, ESTALE (the inode is gone), EROFS. EIO: the file has lost written data, and is still open.
-    pub async fn open(
-        &self,
-        cx: RequestContext<'_>,
+    pub fn open<'a>(
+        &'a self,
+        cx: RequestContext<'a>,
         caller: Caller,
         ino: Ino,
         access: Access,
-    ) -> Result<Opened, ClientError> {
-        if let Some(kind) = internal::Kind::of_ino(ino) {
-            return Ok(self.internal.open(&caller, kind, access)?);
-        }
-        if access.writes {
-            self.writable()?;
-            self.writer.refuse_if(Closing::RefusesOpens)?;
-        }
-        self.directory_locks.wait_for_directory_locks(cx, caller.pid, Intent::Read).await?;
-        if caller.squashed {
-            let wanted = if access.reads { R_OK } else { 0 } | if access.writes { W_OK } else { 0 };
-            self.permissions.admit(&caller, ino, wanted).await?;
-        }
-        if access.keeps_atime {
-            self.permissions.admit_owner(&caller, ino).await?;
-        }
-        // An open that comes again may have its handle already, and only the kernel can release that.
-        if !cx.is_repeated() {
-            self.writer.check_file(ino).await?;
-        }
-        let opening = self.files.opening(ino);
-        let attr = match self.inodes.last_opened(ino, Instant::now()) {
-            Some(attr) => attr,
-            None => match self.meta.query(&caller.creds(), pb::OpenQuery { ino: ino.get() }).await {
-                Ok(answer) => {
-                    let attr = attr_of(answer.reply)?;
-                    self.inodes.opened(&attr, Instant::now());
-                    attr
-                }
-                // The file is removed, and still in use here: through /proc/self/fd it can be opened again.
-                Err(ClientError::Refused(FsErrno::Stale)) => self.orphans.reopen(&caller, ino).await?,
-                Err(error) => return Err(error),
-            },
-        };
-        if access.writes && attr.read_only {
-            return Err(FsErrno::ROFs.into());
-        }
-        check_flags(&attr, access)?;
-        opening.keep();
-        let opened = self.opened(cx, caller.pid, &attr, access, false).await;
-        if planted(Bug::OpenWithoutRefresh) {
-            return Ok(opened);
-        }
-        // Appends that wait here get their place behind what others have committed.
-        if self.pages.is_ahead(ino) || self.data.is_displaced(ino) {
-            let seen = Box::pin(self.attributes.catch_up(ino, None)).await;
-            if seen.is_err() {
-                Box::pin(self.release(opened.fh)).await?;
+    ) -> BoxFuture<'a, Result<Opened, ClientError>> {
+        Box::pin(async move {
+            if let Some(kind) = internal::Kind::of_ino(ino) {
+                return Ok(self.internal.open(&caller, kind, access)?);
             }
-            seen?;
-        }
-        if access.reads && access.writes {
-            self.pages.keep_or_drop_old_pages(&self.files.file(opened.fh)?.file).await;
-        }
-        self.pages.refresh(ino).await;
-        if !self.attributes.is_covered(&attr) || self.pages.awaits_read(&attr) {
-            self.pages.drop_attr(ino);
-        }
-        Ok(opened)
+            if access.writes {
+                self.writable()?;
+                self.writer.refuse_if(Closing::RefusesOpens)?;
+            }
+            self.directory_locks.wait_for_directory_locks(cx, caller.pid, Intent::Read).await?;
+            if caller.squashed {
+                let wanted = if access.reads { R_OK } else { 0 } | if access.writes { W_OK } else { 0 };
+                self.permissions.admit(&caller, ino, wanted).await?;
+            }
+            if access.keeps_atime {
+                self.permissions.admit_owner(&caller, ino).await?;
+            }
+            // An open that comes again may have its handle already, and only the kernel can release that.
+            if !cx.is_repeated() {
+                self.writer.check_file(ino).await?;
+            }
+            let opening = self.files.opening(ino);
+            let attr = match self.inodes.last_opened(ino, Instant::now()) {
+                Some(attr) => attr,
+                None => match self.meta.query(&caller.creds(), pb::OpenQuery { ino: ino.get() }).await {
+                    Ok(answer) => {
+                        let attr = attr_of(answer.reply)?;
+                        self.inodes.opened(&attr, Instant::now());
+                        attr
+                    }
+                    // The file is removed, and still in use here: through /proc/self/fd it can be opened again.
+                    Err(ClientError::Refused(FsErrno::Stale)) => self.orphans.reopen(&caller, ino).await?,
+                    Err(error) => return Err(error),
+                },
+            };
+            if access.writes && attr.read_only {
+                return Err(FsErrno::ROFs.into());
+            }
+            check_flags(&attr, access)?;
+            opening.keep();
+            let opened = self.opened(cx, caller.pid, &attr, access, false).await;
+            if planted(Bug::OpenWithoutRefresh) {
+                return Ok(opened);
+            }
+            // Appends that wait here get their place behind what others have committed.
+            if self.pages.is_ahead(ino) || self.data.is_displaced(ino) {
+                let seen = Box::pin(self.attributes.catch_up(ino, None)).await;
+                if seen.is_err() {
+                    Box::pin(self.release(opened.fh)).await?;
+                }
+                seen?;
+            }
+            if access.reads && access.writes {
+                self.pages.keep_or_drop_old_pages(&self.files.file(opened.fh)?.file).await;
+            }
+            self.pages.refresh(ino).await;
+            if !self.attributes.is_covered(&attr) || self.pages.awaits_read(&attr) {
+                self.pages.drop_attr(ino);
+            }
+            Ok(opened)
+        })
     }
 
     /// As `opened`, for a create. It has no refresh: its reply gives the kernel the inode and the size.
@@ -173,21 +175,23 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// EACCES for a squashed root. EBUSY: as `wait_for_directory_locks`.
-    pub async fn opendir(
-        &self,
-        cx: RequestContext<'_>,
+    pub fn opendir<'a>(
+        &'a self,
+        cx: RequestContext<'a>,
         caller: Caller,
         ino: Ino,
         access: Access,
-    ) -> Result<Fh, ClientError> {
-        self.permissions.admit(&caller, ino, R_OK).await?;
-        if access.keeps_atime {
-            self.permissions.admit_owner(&caller, ino).await?;
-        }
-        self.directory_locks.wait_for_directory_locks(cx, caller.pid, Intent::Read).await?;
-        let fh = self.files.insert_dir(cx, ino, access, self.meta.losses());
-        self.directory_locks.watch_directory(fh, ino, caller.pid);
-        Ok(fh)
+    ) -> BoxFuture<'a, Result<Fh, ClientError>> {
+        Box::pin(async move {
+            self.permissions.admit(&caller, ino, R_OK).await?;
+            if access.keeps_atime {
+                self.permissions.admit_owner(&caller, ino).await?;
+            }
+            self.directory_locks.wait_for_directory_locks(cx, caller.pid, Intent::Read).await?;
+            let fh = self.files.insert_dir(cx, ino, access, self.meta.losses());
+            self.directory_locks.watch_directory(fh, ino, caller.pid);
+            Ok(fh)
+        })
     }
 
     pub fn releasedir(&self, fh: Fh) {

@@ -9,20 +9,20 @@ use delegate::delegate;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::Data;
-use holdfast_meta::MetaApi;
+use holdfast_meta::Meta;
 use holdfast_notes::Notes;
 use holdfast_proto::pb;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// The client of the cluster that `Vfs::new` was given.
-    pub fn meta(&self) -> &Arc<M> {
+    pub fn meta(&self) -> &Meta {
         &self.meta
     }
 
     /// The data path that `Vfs::new` was given.
-    pub fn data(&self) -> &Arc<Data<M>> {
+    pub fn data(&self) -> &Arc<Data> {
         &self.data
     }
 
@@ -46,12 +46,12 @@ impl<M: MetaApi> Vfs<M> {
     }
 
     /// The task that shows other clients' changes in the open files.
-    pub fn follow_open_files(&self) -> impl Future<Output = ()> + use<M> {
+    pub fn follow_open_files(&self) -> impl Future<Output = ()> + use<> {
         self.reader.clone().follow_open_files()
     }
 
     /// The task that sends access times.
-    pub fn send_atimes_forever(&self) -> impl Future<Output = ()> + use<M> {
+    pub fn send_atimes_forever(&self) -> impl Future<Output = ()> + use<> {
         self.reader.clone().send_atimes_forever()
     }
 
@@ -90,7 +90,7 @@ impl<M: MetaApi> Vfs<M> {
             pub fn fenced_programs(&self) -> Vec<pb::FencedProgram>;
         }
         to self.moments {
-            pub fn set_history(&self, history: Arc<dyn History<M>>);
+            pub fn set_history(&self, history: Arc<dyn History>);
         }
         to self.internal {
             #[call(turn_on)]

@@ -2,10 +2,10 @@
 
 use crate::{Fh, Route, Transfer, Vfs};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// The size of an open file, as far as this client knows.
     ///
     /// # Errors
@@ -28,20 +28,27 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EBADF. EIO: a block is missing or damaged, or the object store does not answer. Or the file has lost written
     /// data. Or another client has shortened it, and the kernel's size cannot be lowered.
-    pub async fn read(&self, transfer: Transfer, len: u32, keeps_atime: bool) -> Result<Vec<Bytes>, ClientError> {
-        let Transfer { fh, offset, route, .. } = transfer;
-        if self.internal.has(fh) {
-            return Ok(vec![self.internal.read(fh, offset, len).await?]);
-        }
-        let handle = self.known_file(fh).await?;
-        self.writer.hear_losses();
-        if let Some(private) = self.mappings.guard_read(&handle, offset, len) {
-            let pieces = vec![private];
-            if route == Route::Pages {
-                self.pages.record_pages(handle.ino, &(offset..offset.saturating_add(len.into())), &pieces);
+    pub fn read(
+        &self,
+        transfer: Transfer,
+        len: u32,
+        keeps_atime: bool,
+    ) -> BoxFuture<'_, Result<Vec<Bytes>, ClientError>> {
+        Box::pin(async move {
+            let Transfer { fh, offset, route, .. } = transfer;
+            if self.internal.has(fh) {
+                return Ok(vec![self.internal.read(fh, offset, len).await?]);
             }
-            return Ok(pieces);
-        }
-        self.reader.read(&handle, transfer, len, keeps_atime).await
+            let handle = self.known_file(fh).await?;
+            self.writer.hear_losses();
+            if let Some(private) = self.mappings.guard_read(&handle, offset, len) {
+                let pieces = vec![private];
+                if route == Route::Pages {
+                    self.pages.record_pages(handle.ino, &(offset..offset.saturating_add(len.into())), &pieces);
+                }
+                return Ok(pieces);
+            }
+            self.reader.read(&handle, transfer, len, keeps_atime).await
+        })
     }
 }

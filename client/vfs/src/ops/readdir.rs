@@ -5,10 +5,11 @@ use crate::attributes::is_in_trash;
 use crate::dir_stream::{DirItem, DirStream, OFFSET_DOT, OFFSET_DOTDOT};
 use crate::{Caller, DirHandle, Fh, Vfs, attr_of, narrow};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_common::schedule::{DIRECTORY, HIDDEN};
 use holdfast_common::{HasIno, Ino};
-use holdfast_meta::{MetaApi, own_creds, pages};
+use holdfast_meta::{Meta, own_creds, pages};
 use holdfast_proto::pb::{self, DirEntry, FileKind};
 use std::time::Instant;
 
@@ -18,12 +19,7 @@ const PAGE_BYTES: u32 = 128 << 10;
 const PAGE_BYTES_WITH_ATTRS: u32 = 16 << 10;
 
 /// Whether an entry is the hidden directory of snapshots, in any state of a volume.
-pub(super) async fn is_unlisted(
-    meta: &impl MetaApi,
-    name: &[u8],
-    kind: FileKind,
-    ino: Ino,
-) -> Result<bool, ClientError> {
+pub(super) async fn is_unlisted(meta: &Meta, name: &[u8], kind: FileKind, ino: Ino) -> Result<bool, ClientError> {
     if name != DIRECTORY.as_bytes() || kind != FileKind::Directory {
         return Ok(false);
     }
@@ -33,44 +29,46 @@ pub(super) async fn is_unlisted(
     }
 }
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// Gives entries from `offset` on to `fill`, until the page ends, or `fill` returns true: its buffer is full, and
     /// it has not taken the entry. At the end of the directory `fill` is not called.
     ///
     /// # Errors
     /// EBADF. ENOENT: the directory was removed.
-    pub async fn readdir(
-        &self,
+    pub fn readdir<'a>(
+        &'a self,
         caller: Caller,
         fh: Fh,
         offset: u64,
-        fill: &mut (dyn FnMut(&DirItem) -> bool + Send),
-    ) -> Result<(), ClientError> {
-        let dir = self.files.dir(fh)?;
-        self.directory_locks.note_use(fh);
-        let mut stream = dir.stream.lock().await;
-        let mut fresh = false;
-        let mut parent = None;
-        // Offset 0 means an open or a rewinddir(3), which must see new entries.
-        if offset < OFFSET_DOTDOT || !stream.stands_at(offset) {
-            parent = self.fetch(&caller, &dir, &mut stream, offset).await?;
-            fresh = true;
-        }
-        if let Some(parent) = parent
-            && !fill_dots(dir.ino, parent, offset, fill)
-        {
-            return Ok(());
-        }
-        while let Some(mut item) = stream.peek() {
-            if self.prepare_attr(&caller, &mut item, fresh).await? && fill(&item) {
-                break;
+        fill: &'a mut (dyn FnMut(&DirItem) -> bool + Send),
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let dir = self.files.dir(fh)?;
+            self.directory_locks.note_use(fh);
+            let mut stream = dir.stream.lock().await;
+            let mut fresh = false;
+            let mut parent = None;
+            // Offset 0 means an open or a rewinddir(3), which must see new entries.
+            if offset < OFFSET_DOTDOT || !stream.stands_at(offset) {
+                parent = self.fetch(&caller, &dir, &mut stream, offset).await?;
+                fresh = true;
             }
-            stream.advance();
-        }
-        if self.options.kernel_caches {
-            stream.drop_rest();
-        }
-        Ok(())
+            if let Some(parent) = parent
+                && !fill_dots(dir.ino, parent, offset, fill)
+            {
+                return Ok(());
+            }
+            while let Some(mut item) = stream.peek() {
+                if self.prepare_attr(&caller, &mut item, fresh).await? && fill(&item) {
+                    break;
+                }
+                stream.advance();
+            }
+            if self.options.kernel_caches {
+                stream.drop_rest();
+            }
+            Ok(())
+        })
     }
 
     /// Fetches the page after `offset`. At the start of a listing it also returns the inode of "..", unless the
@@ -120,15 +118,17 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// ENOTDIR, ESTALE.
-    pub async fn list(&self, caller: Caller, ino: Ino, after: u64) -> Result<pb::ReaddirReply, ClientError> {
-        let ask = pb::ReaddirQuery { ino: ino.get(), after, bytes_max: PAGE_BYTES, with_attrs: true };
-        let mut reply = self.listed(&caller, ask).await?;
-        for attr in reply.entries.iter_mut().filter_map(|entry| entry.attr.as_mut()) {
-            if self.inodes.is_open(attr.ino()) {
-                *attr = self.attributes.checked_attr(&caller, *attr).await.unwrap_or(*attr);
+    pub fn list(&self, caller: Caller, ino: Ino, after: u64) -> BoxFuture<'_, Result<pb::ReaddirReply, ClientError>> {
+        Box::pin(async move {
+            let ask = pb::ReaddirQuery { ino: ino.get(), after, bytes_max: PAGE_BYTES, with_attrs: true };
+            let mut reply = self.listed(&caller, ask).await?;
+            for attr in reply.entries.iter_mut().filter_map(|entry| entry.attr.as_mut()) {
+                if self.inodes.is_open(attr.ino()) {
+                    *attr = self.attributes.checked_attr(&caller, *attr).await.unwrap_or(*attr);
+                }
             }
-        }
-        Ok(reply)
+            Ok(reply)
+        })
     }
 
     /// Without a hidden `.snapshots`. Only the last page is empty.
@@ -152,8 +152,13 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub async fn is_unlisted(&self, name: &[u8], kind: FileKind, ino: Ino) -> Result<bool, ClientError> {
-        is_unlisted(&*self.meta, name, kind, ino).await
+    pub fn is_unlisted<'a>(
+        &'a self,
+        name: &'a [u8],
+        kind: FileKind,
+        ino: Ino,
+    ) -> BoxFuture<'a, Result<bool, ClientError>> {
+        Box::pin(async move { is_unlisted(&self.meta, name, kind, ino).await })
     }
 
     /// Brings the attributes of an entry up to date. Those that have waited here are fetched again. False: the inode is

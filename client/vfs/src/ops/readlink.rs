@@ -2,15 +2,17 @@
 
 use crate::{Caller, Vfs};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// # Errors
     /// EINVAL: the inode is not a symbolic link.
-    pub async fn readlink(&self, caller: Caller, ino: Ino) -> Result<Bytes, ClientError> {
-        Ok(self.meta.query(&caller.creds(), pb::ReadlinkQuery { ino: ino.get() }).await?.reply.target)
+    pub fn readlink(&self, caller: Caller, ino: Ino) -> BoxFuture<'_, Result<Bytes, ClientError>> {
+        Box::pin(async move {
+            Ok(self.meta.query(&caller.creds(), pb::ReadlinkQuery { ino: ino.get() }).await?.reply.target)
+        })
     }
 }

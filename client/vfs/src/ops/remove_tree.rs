@@ -4,10 +4,10 @@
 use crate::permissions::{R_OK, W_OK, X_OK};
 use crate::{Caller, NameInDir, RequestContext, Vfs};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use holdfast_meta::walk::{Page, Search};
 use holdfast_proto::FsErrno;
 use holdfast_proto::limits::UNLINKS_MAX;
@@ -39,8 +39,8 @@ struct Dir {
     awaited_count: usize,
 }
 
-struct Call<'a, M: MetaApi> {
-    vfs: &'a Vfs<M>,
+struct Call<'a> {
+    vfs: &'a Vfs,
     cx: RequestContext<'a>,
     caller: Caller,
     keeps_snapshots: bool,
@@ -56,32 +56,38 @@ fn unless_gone<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientErr
     }
 }
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// Removes as much of a tree as can be done in one call.
     ///
     /// # Errors
     /// ENOENT. EACCES, EPERM: something in it is not the caller's. EROFS.
-    pub async fn remove_tree(
-        &self,
-        cx: RequestContext<'_>,
+    pub fn remove_tree<'a>(
+        &'a self,
+        cx: RequestContext<'a>,
         caller: Caller,
         parent: Ino,
         name: Bytes,
-    ) -> Result<Removed, ClientError> {
-        Call::new(self, cx, caller).run(NameInDir { parent, name }).await
+    ) -> BoxFuture<'a, Result<Removed, ClientError>> {
+        Box::pin(async move { Call::new(self, cx, caller).run(NameInDir { parent, name }).await })
     }
 
     /// The same, but a snapshot is refused with EROFS.
     ///
     /// # Errors
     /// Those of `remove_tree`.
-    pub async fn remove_tree_without_snapshots(&self, caller: Caller, at: NameInDir) -> Result<Removed, ClientError> {
-        Call { keeps_snapshots: true, ..Call::new(self, RequestContext::NONE, caller) }.run(at).await
+    pub fn remove_tree_without_snapshots(
+        &self,
+        caller: Caller,
+        at: NameInDir,
+    ) -> BoxFuture<'_, Result<Removed, ClientError>> {
+        Box::pin(async move {
+            Call { keeps_snapshots: true, ..Call::new(self, RequestContext::NONE, caller) }.run(at).await
+        })
     }
 }
 
-impl<'a, M: MetaApi> Call<'a, M> {
-    fn new(vfs: &'a Vfs<M>, cx: RequestContext<'a>, caller: Caller) -> Self {
+impl<'a> Call<'a> {
+    fn new(vfs: &'a Vfs, cx: RequestContext<'a>, caller: Caller) -> Self {
         Call { vfs, cx, caller, keeps_snapshots: false, count: AtomicU64::new(0), names: Semaphore::new(NAMES_MAX) }
     }
 

@@ -4,69 +4,71 @@ use super::two_steps;
 use crate::mappings::is_guarded;
 use crate::permissions::{W_OK, X_OK};
 use crate::{Caller, NameInDir, RequestContext, Vfs, wire_name};
+use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_common::{HasIno, Ino};
 use holdfast_data::Scope;
-use holdfast_meta::MetaApi;
 use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, pb};
 
 const FLAGS_KNOWN: u32 = libc::RENAME_NOREPLACE | libc::RENAME_EXCHANGE | libc::RENAME_WHITEOUT;
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// The cluster checks a `condition` from feature level 8 on.
     ///
     /// # Errors
     /// ENOENT, EEXIST (NOREPLACE), ENOTEMPTY, EISDIR, ENOTDIR, EINVAL (a directory into itself, or unknown or
     /// contradictory flags), EPERM or EACCES (sticky directory), EROFS, ENAMETOOLONG. ESTALE: the condition does not
     /// hold. EIO, ENOSPC: the data of a file that would replace another one cannot be saved.
-    pub async fn rename(
-        &self,
-        cx: RequestContext<'_>,
+    pub fn rename<'a>(
+        &'a self,
+        cx: RequestContext<'a>,
         caller: Caller,
         from: NameInDir,
         to: NameInDir,
         flags: u32,
         condition: Option<pb::RenameCondition>,
-    ) -> Result<(), ClientError> {
-        self.writable()?;
-        let exchanges = flags & libc::RENAME_EXCHANGE != 0;
-        if flags & !FLAGS_KNOWN != 0 || (exchanges && flags != libc::RENAME_EXCHANGE) {
-            return Err(FsErrno::Inval.into());
-        }
-        self.permissions.admit(&caller, from.parent, W_OK | X_OK).await?;
-        self.permissions.admit(&caller, to.parent, W_OK | X_OK).await?;
-        if caller.squashed && from.parent != to.parent {
-            for place in std::iter::once(&from).chain(exchanges.then_some(&to)) {
-                Box::pin(self.admit_move(&caller, place)).await?;
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            self.writable()?;
+            let exchanges = flags & libc::RENAME_EXCHANGE != 0;
+            if flags & !FLAGS_KNOWN != 0 || (exchanges && flags != libc::RENAME_EXCHANGE) {
+                return Err(FsErrno::Inval.into());
             }
-        }
-        if two_steps::are_planted() && !exchanges {
-            return self.rename_in_two_steps(cx, caller, from, to).await;
-        }
-        self.save_replacement(caller, &from, &to).await?;
-        if exchanges {
-            self.save_replacement(caller, &to, &from).await?;
-        }
-        let condition = condition.filter(|it| *it != pb::RenameCondition::default() && self.checks_conditions());
-        let op = pb::RenameOp {
-            parent: from.parent.get(),
-            name: wire_name(from.name.clone())?,
-            new_parent: to.parent.get(),
-            new_name: wire_name(to.name.clone())?,
-            flags,
-            condition: condition.map(Box::new),
-        };
-        if flags & libc::RENAME_WHITEOUT != 0 {
-            // The whiteout must be the caller's.
-            self.remove_name(cx, &caller, op).await?;
-        } else {
-            self.remove_names_at(cx, &caller, op, &[&from, &to]).await?;
-        }
-        for place in std::iter::once(&to).chain(exchanges.then_some(&from)) {
-            Box::pin(self.guard_rename(caller, place)).await;
-        }
-        Ok(())
+            self.permissions.admit(&caller, from.parent, W_OK | X_OK).await?;
+            self.permissions.admit(&caller, to.parent, W_OK | X_OK).await?;
+            if caller.squashed && from.parent != to.parent {
+                for place in std::iter::once(&from).chain(exchanges.then_some(&to)) {
+                    Box::pin(self.admit_move(&caller, place)).await?;
+                }
+            }
+            if two_steps::are_planted() && !exchanges {
+                return self.rename_in_two_steps(cx, caller, from, to).await;
+            }
+            self.save_replacement(caller, &from, &to).await?;
+            if exchanges {
+                self.save_replacement(caller, &to, &from).await?;
+            }
+            let condition = condition.filter(|it| *it != pb::RenameCondition::default() && self.checks_conditions());
+            let op = pb::RenameOp {
+                parent: from.parent.get(),
+                name: wire_name(from.name.clone())?,
+                new_parent: to.parent.get(),
+                new_name: wire_name(to.name.clone())?,
+                flags,
+                condition: condition.map(Box::new),
+            };
+            if flags & libc::RENAME_WHITEOUT != 0 {
+                // The whiteout must be the caller's.
+                self.remove_name(cx, &caller, op).await?;
+            } else {
+                self.remove_names_at(cx, &caller, op, &[&from, &to]).await?;
+            }
+            for place in std::iter::once(&to).chain(exchanges.then_some(&from)) {
+                Box::pin(self.guard_rename(caller, place)).await;
+            }
+            Ok(())
+        })
     }
 
     /// Older nodes would drop the field of a condition.

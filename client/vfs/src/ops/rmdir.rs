@@ -3,24 +3,27 @@
 use crate::permissions::{W_OK, X_OK};
 use crate::{Caller, NameInDir, RequestContext, Vfs, wire_name};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// # Errors
     /// ENOTEMPTY, ENOENT, ENOTDIR, EPERM or EACCES (sticky directory), EROFS.
-    pub async fn rmdir(
-        &self,
-        cx: RequestContext<'_>,
+    pub fn rmdir<'a>(
+        &'a self,
+        cx: RequestContext<'a>,
         caller: Caller,
         parent: Ino,
         name: Bytes,
-    ) -> Result<(), ClientError> {
-        self.writable()?;
-        self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
-        let op = pb::RmdirOp { parent: parent.get(), name: wire_name(name.clone())?, remover: self.remover(&caller) };
-        self.remove_names_at(cx, &caller, op, &[&NameInDir { parent, name }]).await
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            self.writable()?;
+            self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
+            let op =
+                pb::RmdirOp { parent: parent.get(), name: wire_name(name.clone())?, remover: self.remover(&caller) };
+            self.remove_names_at(cx, &caller, op, &[&NameInDir { parent, name }]).await
+        })
     }
 }

@@ -7,12 +7,11 @@ use bytes::Bytes;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
-use holdfast_meta::MetaApi;
 use holdfast_proto::limits::XATTR_VALUE_BYTES_MAX;
 use holdfast_proto::xattr::{ACL_ACCESS, CAPABILITY, is_own};
 use holdfast_proto::{FsErrno, pb};
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// `flags`: XATTR_CREATE or XATTR_REPLACE.
     ///
     /// # Errors

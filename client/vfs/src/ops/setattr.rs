@@ -4,11 +4,10 @@
 use crate::permissions::privileges::{CHOWN, DAC_OVERRIDE, FOWNER, FSETID};
 use crate::writer::Closing;
 use crate::{Caller, RequestContext, Vfs, attr_of};
-use futures::future::join;
+use futures::future::{BoxFuture, join};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Scope, Times};
-use holdfast_meta::MetaApi;
 use holdfast_meta::cork::corked;
 use holdfast_proto::limits::FILE_BYTES_MAX;
 use holdfast_proto::xattr::mark;
@@ -94,24 +93,26 @@ impl SetattrRequest {
     }
 }
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// # Errors
     /// EPERM, EACCES, EROFS, EFBIG, ENOSPC, EINVAL. EIO: earlier writes could not be made durable.
-    pub async fn setattr(
-        &self,
-        cx: RequestContext<'_>,
+    pub fn setattr<'a>(
+        &'a self,
+        cx: RequestContext<'a>,
         caller: Caller,
         ino: Ino,
         set: SetattrRequest,
-    ) -> Result<pb::Attr, ClientError> {
-        if set.size.is_none() {
-            return self.pages.keeping_size(cx, ino, caller.pid, || self.change_attr(cx, caller, ino, set)).await;
-        }
-        self.writer.refuse_if(Closing::RefusesOpens)?;
-        let _resizing = self.pages.resizing(ino).await;
-        let mut attr = self.change_attr(cx, caller, ino, set).await?;
-        self.pages.truncated(caller.pid, &mut attr);
-        Ok(attr)
+    ) -> BoxFuture<'a, Result<pb::Attr, ClientError>> {
+        Box::pin(async move {
+            if set.size.is_none() {
+                return self.pages.keeping_size(cx, ino, caller.pid, || self.change_attr(cx, caller, ino, set)).await;
+            }
+            self.writer.refuse_if(Closing::RefusesOpens)?;
+            let _resizing = self.pages.resizing(ino).await;
+            let mut attr = self.change_attr(cx, caller, ino, set).await?;
+            self.pages.truncated(caller.pid, &mut attr);
+            Ok(attr)
+        })
     }
 
     /// The same as a part of another request.

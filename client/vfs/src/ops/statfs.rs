@@ -2,9 +2,9 @@
 
 use crate::process::{self, Status};
 use crate::{Caller, RequestContext, Vfs, narrow};
+use futures::future::BoxFuture;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, StatfsReply};
 use std::path::Path;
@@ -25,29 +25,36 @@ pub struct FsUsage {
     pub inodes_free: u64,
 }
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// During an outage, a mount answers with the last known figures of its root.
     ///
     /// # Errors
     /// ESTALE: the inode is gone.
-    pub async fn statfs(&self, cx: RequestContext<'_>, caller: Caller, ino: Ino) -> Result<FsUsage, ClientError> {
-        if ino == self.root() && Status::read(caller.pid).is_ok_and(|status| status.is_called("umount")) {
-            self.before_umount(cx, caller).await?;
-        }
-        let ask = async {
-            let reply = self.meta.query(&caller.creds(), pb::StatfsQuery { ino: ino.get() }).await?.reply;
-            if ino == self.root() {
-                self.attributes.update_last_known(|root| remember(&mut root.usage, reply, &caller));
+    pub fn statfs<'a>(
+        &'a self,
+        cx: RequestContext<'a>,
+        caller: Caller,
+        ino: Ino,
+    ) -> BoxFuture<'a, Result<FsUsage, ClientError>> {
+        Box::pin(async move {
+            if ino == self.root() && Status::read(caller.pid).is_ok_and(|status| status.is_called("umount")) {
+                self.before_umount(cx, caller).await?;
             }
-            Ok(reply)
-        };
-        let known = async { self.attributes.last_known_root().map(|root| Ok(root.usage)) };
-        let mut usage = usage(&self.attributes.ask_unless_silent(ask, known).await?);
-        if self.options.compat32 {
-            (usage.blocks, usage.blocks_free) = narrow::counts(usage.blocks, usage.blocks_free);
-            (usage.inodes, usage.inodes_free) = narrow::counts(usage.inodes, usage.inodes_free);
-        }
-        Ok(usage)
+            let ask = async {
+                let reply = self.meta.query(&caller.creds(), pb::StatfsQuery { ino: ino.get() }).await?.reply;
+                if ino == self.root() {
+                    self.attributes.update_last_known(|root| remember(&mut root.usage, reply, &caller));
+                }
+                Ok(reply)
+            };
+            let known = async { self.attributes.last_known_root().map(|root| Ok(root.usage)) };
+            let mut usage = usage(&self.attributes.ask_unless_silent(ask, known).await?);
+            if self.options.compat32 {
+                (usage.blocks, usage.blocks_free) = narrow::counts(usage.blocks, usage.blocks_free);
+                (usage.inodes, usage.inodes_free) = narrow::counts(usage.inodes, usage.inodes_free);
+            }
+            Ok(usage)
+        })
     }
 
     /// The kernel ends a FUSE mount without a word to it. But umount(8) first asks statfs(2) for the type, so it waits

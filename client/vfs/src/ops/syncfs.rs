@@ -1,16 +1,18 @@
 //! sync(2) and syncfs(2). They return when all that programs have written on this mount is durable.
 
 use crate::Vfs;
+use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
-use holdfast_meta::MetaApi;
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// # Errors
     /// The first one of a file that cannot be saved, after all others were tried.
-    pub async fn syncfs(&self) -> Result<(), ClientError> {
-        let flushed = self.data.flush_scope(Scope::All).await;
-        flushed.and(self.save_closed_work().await)
+    pub fn syncfs(&self) -> BoxFuture<'_, Result<(), ClientError>> {
+        Box::pin(async move {
+            let flushed = self.data.flush_scope(Scope::All).await;
+            flushed.and(self.save_closed_work().await)
+        })
     }
 
     /// Returns when the cluster and the store have all that `--writeback` has answered ahead of them.
@@ -22,12 +24,14 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// As `syncfs`.
-    pub async fn save_with_mappings(&self) -> Result<(), ClientError> {
-        let files = self.files.all_files();
-        for (_, handle) in files.iter().filter(|(_, handle)| handle.writable) {
-            self.pages.invalidate(handle.ino);
-            self.pages.refresh(handle.ino).await;
-        }
-        self.syncfs().await
+    pub fn save_with_mappings(&self) -> BoxFuture<'_, Result<(), ClientError>> {
+        Box::pin(async move {
+            let files = self.files.all_files();
+            for (_, handle) in files.iter().filter(|(_, handle)| handle.writable) {
+                self.pages.invalidate(handle.ino);
+                self.pages.refresh(handle.ino).await;
+            }
+            self.syncfs().await
+        })
     }
 }

@@ -3,7 +3,6 @@
 use crate::{Caller, NameInDir, RequestContext, Vfs, attr_of, wire_name};
 use holdfast_common::HasIno;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::pb;
 
@@ -11,7 +10,7 @@ pub(crate) fn are_planted() -> bool {
     bugs::planted(Bug::TwoStepRename)
 }
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     pub(super) async fn rename_in_two_steps(
         &self,
         cx: RequestContext<'_>,

@@ -6,10 +6,9 @@ use super::walk::list_digests;
 use crate::moments::{Moment, PastState, Present, Refusal, Source, WINDOW_BYTES};
 use crate::permissions::rights::{Rights, may_be_idmapped};
 use crate::{Caller, Fh, RequestContext, Vfs, process};
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
 use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
-use holdfast_meta::MetaApi;
 use holdfast_meta::walk::Walk;
 use holdfast_proto::FsErrno;
 use holdfast_proto::features::Feature;
@@ -22,47 +21,49 @@ const MASKED: &str = "something is mounted on it or below it, and may hide files
 const UNSEEN: &str = "the mount cannot find it in your mount table, so it cannot tell which files are hidden from you: \
                       run undo outside of a chroot, and in the mount's pid namespace";
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// `fh`: the open file or directory through which the request has come.
     ///
     /// # Errors
     /// EACCES: the caller could not read that then, or may not read it now. EBUSY: the mount has too many moments or
     /// walks. ESTALE: the moment has ended.
-    pub async fn ask_past(
+    pub fn ask_past(
         &self,
         caller: Caller,
         fh: Fh,
         request: pb::PastRequest,
-    ) -> Result<pb::PastReply, ClientError> {
-        let moment = || self.moments.get(request.moment, caller.uid);
-        let file = request.file.unwrap_or_default();
-        let mut reply = pb::PastReply::default();
-        match request.ask.ok_or(FsErrno::Inval)? {
-            Ask::Open(open) => reply.opened = Some(self.open_past(caller, fh, open).await?),
-            Ask::Walk(_) => self.walk_past(moment()?, caller, fh, file).await?,
-            Ask::Entry(_) => reply.entry = Some(moment()?.entry(file).await?),
-            Ask::Xattr(ask) => reply.xattr = moment()?.xattr(file, ask.index).await?,
-            Ask::Copy(ask) => reply.step = Some(self.copy_past(&*moment()?, caller, fh, file, ask).await?),
-            Ask::Compare(ask) => reply.step = Some(self.compare_past(&*moment()?, caller, fh, file, ask).await?),
-            Ask::Existed(ask) => {
-                let moment = &*moment()?;
-                let select = |ino| async move { Ok(moment.had(ino).await?.then_some(ino)) };
-                reply.inodes = Some(selected(ask.inos, select).await?);
+    ) -> BoxFuture<'_, Result<pb::PastReply, ClientError>> {
+        Box::pin(async move {
+            let moment = || self.moments.get(request.moment, caller.uid);
+            let file = request.file.unwrap_or_default();
+            let mut reply = pb::PastReply::default();
+            match request.ask.ok_or(FsErrno::Inval)? {
+                Ask::Open(open) => reply.opened = Some(self.open_past(caller, fh, open).await?),
+                Ask::Walk(_) => self.walk_past(moment()?, caller, fh, file).await?,
+                Ask::Entry(_) => reply.entry = Some(moment()?.entry(file).await?),
+                Ask::Xattr(ask) => reply.xattr = moment()?.xattr(file, ask.index).await?,
+                Ask::Copy(ask) => reply.step = Some(self.copy_past(&*moment()?, caller, fh, file, ask).await?),
+                Ask::Compare(ask) => reply.step = Some(self.compare_past(&*moment()?, caller, fh, file, ask).await?),
+                Ask::Existed(ask) => {
+                    let moment = &*moment()?;
+                    let select = |ino| async move { Ok(moment.had(ino).await?.then_some(ino)) };
+                    reply.inodes = Some(selected(ask.inos, select).await?);
+                }
+                Ask::Unchanged(ask) => {
+                    let moment = &*moment()?;
+                    let select = |file| async move { moment.unchanged_source(&moment.readable(file).await?).await };
+                    reply.inodes = Some(selected(ask.files, select).await?);
+                }
+                Ask::Quota(_) => self.restore_quota(&*moment()?, caller, fh, file).await?,
+                Ask::Saved(_) => {
+                    let moment = moment()?;
+                    // A listing of the backups takes memory too.
+                    let _room = moment.reserve(WINDOW_BYTES).await?;
+                    reply.saved = Some(self.moments.history()?.saved().await?);
+                }
             }
-            Ask::Unchanged(ask) => {
-                let moment = &*moment()?;
-                let select = |file| async move { moment.unchanged_source(&moment.readable(file).await?).await };
-                reply.inodes = Some(selected(ask.files, select).await?);
-            }
-            Ask::Quota(_) => self.restore_quota(&*moment()?, caller, fh, file).await?,
-            Ask::Saved(_) => {
-                let moment = moment()?;
-                // A listing of the backups takes memory too.
-                let _room = moment.reserve(WINDOW_BYTES).await?;
-                reply.saved = Some(self.moments.history()?.saved().await?);
-            }
-        }
-        Ok(reply)
+            Ok(reply)
+        })
     }
 
     async fn open_past(&self, caller: Caller, fh: Fh, open: pb::PastOpen) -> Result<pb::PastOpened, ClientError> {
@@ -75,10 +76,10 @@ impl<M: MetaApi> Vfs<M> {
             return refused("an idmapped mount does not say who you are: run undo on the host's own mount");
         }
         let Some(namespace) = self.namespace_of(&caller).await? else { return refused(UNSEEN) };
-        if !namespace.shows_all(self.root()) && !namespace.shows_dir(&*self.meta, self.root(), dir.get()).await? {
+        if !namespace.shows_all(self.root()) && !namespace.shows_dir(&self.meta, self.root(), dir.get()).await? {
             return refused(UNSEEN);
         }
-        if namespace.meets_mounts(&*self.meta, dir.get(), &open.path).await? {
+        if namespace.meets_mounts(&self.meta, dir.get(), &open.path).await? {
             return refused(MASKED);
         }
         let present = Present::new(self.meta.clone(), Rights::of(&caller), namespace);
@@ -122,7 +123,7 @@ impl<M: MetaApi> Vfs<M> {
 
     async fn walk_past(
         &self,
-        moment: Arc<Moment<M>>,
+        moment: Arc<Moment>,
         caller: Caller,
         fh: Fh,
         top: pb::PastFile,
@@ -134,14 +135,14 @@ impl<M: MetaApi> Vfs<M> {
             let moment = &*moment;
             let may_enter = |dir: pb::Attr| async move { moment.may_read(&dir, None).await };
             let complete = |digest: &mut pb::Digest, dir| moment.issue_ticket(digest, dir);
-            list_digests(&*moment.meta, walk, b"", records, may_enter, complete).await
+            list_digests(&moment.meta, walk, b"", records, may_enter, complete).await
         })
     }
 
     /// Only the new directory itself needs to count in the quota, because it is empty.
     async fn restore_quota(
         &self,
-        moment: &Moment<M>,
+        moment: &Moment,
         caller: Caller,
         fh: Fh,
         dir: pb::PastFile,

@@ -8,12 +8,12 @@
 use crate::moments::{Moment, Unshared, WINDOW_BYTES, unshared};
 use crate::permissions::R_OK;
 use crate::{Caller, Fh, FileHandle, RequestContext, Transfer, Vfs, WriteMode, attr_of};
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures::future::try_join_all;
 use holdfast_common::error::ClientError;
 use holdfast_data::loose_pieces::holes;
 use holdfast_data::{OpenFile, Scope, Seek};
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::own_creds;
 use holdfast_proto::features::Feature;
 use holdfast_proto::limits::{CHUNK_BYTES, COMMIT_SLICES_MAX};
 use holdfast_proto::pb::{self, FileKind};
@@ -92,11 +92,11 @@ fn differing(then: &[u8], now: &[u8]) -> Vec<Range<usize>> {
     runs
 }
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// The next ranges in which two files of one size may differ. Without `live`, the second one has only holes.
     async fn next_window(
         &self,
-        moment: &Moment<M>,
+        moment: &Moment,
         past: &pb::Attr,
         live: Option<&OpenFile>,
         from: u64,
@@ -134,7 +134,7 @@ impl<M: MetaApi> Vfs<M> {
     /// EAGAIN: another program has changed the file.
     pub(super) async fn copy_past(
         &self,
-        moment: &Moment<M>,
+        moment: &Moment,
         caller: Caller,
         fh: Fh,
         file: pb::PastFile,
@@ -161,7 +161,7 @@ impl<M: MetaApi> Vfs<M> {
     /// Returns where the next window begins.
     async fn copy_window(
         &self,
-        moment: &Moment<M>,
+        moment: &Moment,
         past: &pb::Attr,
         target: &mut Target<'_>,
         from: u64,
@@ -225,7 +225,7 @@ impl<M: MetaApi> Vfs<M> {
     /// has come. None: the present does not have them.
     async fn share(
         &self,
-        moment: &Moment<M>,
+        moment: &Moment,
         past: &pb::Attr,
         target: &mut Target<'_>,
         range: Range<u64>,
@@ -266,7 +266,7 @@ impl<M: MetaApi> Vfs<M> {
     /// Reads a range of the past, and returns the parts of it that differ.
     async fn content_of(
         &self,
-        moment: &Moment<M>,
+        moment: &Moment,
         past: &pb::Attr,
         live: &OpenFile,
         part: Unshared,
@@ -288,11 +288,15 @@ impl<M: MetaApi> Vfs<M> {
     /// A new file is written as by any program, so its uploads overlap with the next request.
     async fn put(&self, target: &mut Target<'_>, contents: Vec<Content>) -> Result<(), ClientError> {
         let mut pieces = Vec::new();
-        let mut parts = Vec::new();
+        let mut parts: Vec<(u64, BytesMut)> = Vec::new();
         for content in contents {
             match content {
                 Content::Hole(range) => pieces.extend(holes(range)),
-                Content::Bytes(offset, bytes) if target.version.is_some() => parts.push((offset, bytes)),
+                Content::Bytes(offset, bytes) if target.version.is_some() => match parts.last_mut() {
+                    // Each part becomes an object.
+                    Some((start, part)) if *start + part.len() as u64 == offset => part.extend_from_slice(&bytes),
+                    _ => parts.push((offset, bytes.into())),
+                },
                 Content::Bytes(offset, bytes) => {
                     let transfer = Transfer { thread: target.caller.pid, ..Transfer::at(target.fh, offset) };
                     self.write_all(target.caller, transfer, bytes).await?;
@@ -343,7 +347,7 @@ impl<M: MetaApi> Vfs<M> {
     /// Compares the next window in which the two files show different slices.
     pub(super) async fn compare_past(
         &self,
-        moment: &Moment<M>,
+        moment: &Moment,
         caller: Caller,
         fh: Fh,
         file: pb::PastFile,

@@ -3,33 +3,36 @@
 use crate::permissions::privileges::FOWNER;
 use crate::permissions::{W_OK, X_OK};
 use crate::{Caller, NameInDir, RequestContext, Vfs, wire_name};
+use futures::future::BoxFuture;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::Sharing;
-use holdfast_meta::MetaApi;
 use holdfast_proto::features::Feature;
 use holdfast_proto::limits::UNWRITTEN_MAX;
 use holdfast_proto::{FsErrno, Op, pb};
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// The cluster checks from feature level 8 on that the name has the `expected` file.
     ///
     /// # Errors
     /// ENOENT, EISDIR, EPERM or EACCES (sticky directory), EROFS. ESTALE: the name has another file or version.
-    pub async fn unlink(
-        &self,
-        cx: RequestContext<'_>,
+    pub fn unlink<'a>(
+        &'a self,
+        cx: RequestContext<'a>,
         caller: Caller,
         NameInDir { parent, name }: NameInDir,
         expected: Option<pb::FileVersion>,
-    ) -> Result<(), ClientError> {
-        self.writable()?;
-        self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
-        let unwritten = self.unwritten_files(parent).into_iter().map(Ino::get).collect();
-        let expected = expected.filter(|_| self.checks_conditions());
-        let remover = self.remover(&caller);
-        let op = pb::UnlinkOp { parent: parent.get(), name: wire_name(name.clone())?, unwritten, expected, remover };
-        self.remove_names_at(cx, &caller, op, &[&NameInDir { parent, name }]).await
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            self.writable()?;
+            self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
+            let unwritten = self.unwritten_files(parent).into_iter().map(Ino::get).collect();
+            let expected = expected.filter(|_| self.checks_conditions());
+            let remover = self.remover(&caller);
+            let op =
+                pb::UnlinkOp { parent: parent.get(), name: wire_name(name.clone())?, unwritten, expected, remover };
+            self.remove_names_at(cx, &caller, op, &[&NameInDir { parent, name }]).await
+        })
     }
 
     /// None: older nodes would drop the field.

@@ -9,10 +9,11 @@ use crate::permissions::{R_OK, X_OK};
 use crate::tree_walks::Records;
 use crate::{Caller, Fh, RequestContext, Vfs};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
+use holdfast_meta::own_creds;
 use holdfast_meta::walk::{Step, Walk};
-use holdfast_meta::{MetaApi, own_creds};
 use holdfast_proto::features::Feature;
 use holdfast_proto::listing::STARTS_MAX;
 use holdfast_proto::pb::{self, FileKind, ListingDetail};
@@ -24,34 +25,41 @@ use std::sync::Arc;
 /// A longer path is cut, so that its record fits into a reply. Only people read it.
 const PATH_BYTES_MAX: usize = 4096;
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// Begins a walk over the removals below an open directory. With a `name`, it has those of that name in the
     /// directory, and those below them.
     ///
     /// # Errors
     /// EBADF, EACCES, EBUSY. EOPNOTSUPP: the cluster records no removals yet. ENODATA: the volume has no trash. EPERM:
     /// the mount may use only one directory of the volume.
-    pub async fn begin_trash_walk(self: &Arc<Self>, caller: Caller, fh: Fh, name: Bytes) -> Result<(), ClientError> {
-        let top = self.files.dir(fh)?.ino;
-        if !Feature::Removals.is_at(self.meta.level()) {
-            return Err(FsErrno::OpNotSupp.into());
-        }
-        self.access(caller, top, R_OK | X_OK).await?;
-        match self.meta.query(&own_creds(), pb::GetattrQuery { ino: TRASH_INO }).await {
-            Err(ClientError::Refused(FsErrno::Stale)) => return Err(FsErrno::NoData.into()),
-            Err(ClientError::Refused(FsErrno::Access)) => return Err(FsErrno::Perm.into()),
-            found => drop(found?),
-        }
-        let vfs = self.clone();
-        let of_all = Rights::of(&caller).reads_all;
-        self.tree_walks.begin(fh, caller.uid, |records| async move {
-            let mut search = Search { vfs, caller, of_all, records, hours: BTreeSet::new(), paths: HashMap::new() };
-            if name.is_empty() {
-                search.below_live(top.get()).await?
-            } else {
-                search.below_name(top.get(), name).await?
+    pub fn begin_trash_walk(
+        self: &Arc<Self>,
+        caller: Caller,
+        fh: Fh,
+        name: Bytes,
+    ) -> BoxFuture<'_, Result<(), ClientError>> {
+        Box::pin(async move {
+            let top = self.files.dir(fh)?.ino;
+            if !Feature::Removals.is_at(self.meta.level()) {
+                return Err(FsErrno::OpNotSupp.into());
             }
-            search.send_skipped().await
+            self.access(caller, top, R_OK | X_OK).await?;
+            match self.meta.query(&own_creds(), pb::GetattrQuery { ino: TRASH_INO }).await {
+                Err(ClientError::Refused(FsErrno::Stale)) => return Err(FsErrno::NoData.into()),
+                Err(ClientError::Refused(FsErrno::Access)) => return Err(FsErrno::Perm.into()),
+                found => drop(found?),
+            }
+            let vfs = self.clone();
+            let of_all = Rights::of(&caller).reads_all;
+            self.tree_walks.begin(fh, caller.uid, |records| async move {
+                let mut search = Search { vfs, caller, of_all, records, hours: BTreeSet::new(), paths: HashMap::new() };
+                if name.is_empty() {
+                    search.below_live(top.get()).await?
+                } else {
+                    search.below_name(top.get(), name).await?
+                }
+                search.send_skipped().await
+            })
         })
     }
 
@@ -59,33 +67,35 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// EROFS. EDQUOT: the entries together exceed the quota of a user or group, and none is back.
-    pub async fn untrash(
-        &self,
-        cx: RequestContext<'_>,
+    pub fn untrash<'a>(
+        &'a self,
+        cx: RequestContext<'a>,
         caller: Caller,
         op: pb::UntrashOp,
-    ) -> Result<pb::UntrashReply, ClientError> {
-        self.writable()?;
-        let is_too_long = op.entries.len().max(op.left.len()) > holdfast_proto::limits::UNTRASHES_MAX;
-        if is_too_long || !Feature::Removals.is_at(self.meta.level()) {
-            return Err(FsErrno::Inval.into());
-        }
-        let op = pb::UntrashOp { of_all: Rights::of(&caller).reads_all, ..op };
-        let reply = self.fence.change(cx, &caller, &caller.creds_with_groups(), op.clone()).await?.reply;
-        let back = op.entries.iter().zip(&reply.errnos).filter(|(_, errno)| **errno == 0).map(|(entry, _)| entry);
-        let back: Vec<_> = back.collect();
-        for entry in &back {
-            self.pages.drop_attr(Ino::new(entry.ino));
-        }
-        let names: Vec<_> = back.iter().map(|entry| (Ino::new(entry.new_parent), &entry.new_name[..])).collect();
-        self.tell_kernel_of_all(&names).await;
-        Ok(reply)
+    ) -> BoxFuture<'a, Result<pb::UntrashReply, ClientError>> {
+        Box::pin(async move {
+            self.writable()?;
+            let is_too_long = op.entries.len().max(op.left.len()) > holdfast_proto::limits::UNTRASHES_MAX;
+            if is_too_long || !Feature::Removals.is_at(self.meta.level()) {
+                return Err(FsErrno::Inval.into());
+            }
+            let op = pb::UntrashOp { of_all: Rights::of(&caller).reads_all, ..op };
+            let reply = self.fence.change(cx, &caller, &caller.creds_with_groups(), op.clone()).await?.reply;
+            let back = op.entries.iter().zip(&reply.errnos).filter(|(_, errno)| **errno == 0).map(|(entry, _)| entry);
+            let back: Vec<_> = back.collect();
+            for entry in &back {
+                self.pages.drop_attr(Ino::new(entry.ino));
+            }
+            let names: Vec<_> = back.iter().map(|entry| (Ino::new(entry.new_parent), &entry.new_name[..])).collect();
+            self.tell_kernel_of_all(&names).await;
+            Ok(reply)
+        })
     }
 }
 
 /// One walk.
-struct Search<M: MetaApi> {
-    vfs: Arc<Vfs<M>>,
+struct Search {
+    vfs: Arc<Vfs>,
     caller: Caller,
     of_all: bool,
     records: Records,
@@ -95,7 +105,7 @@ struct Search<M: MetaApi> {
     paths: HashMap<u64, Bytes>,
 }
 
-impl<M: MetaApi> Search<M> {
+impl Search {
     async fn below_name(&mut self, dir: u64, name: Bytes) -> Result<(), ClientError> {
         let mut ask = pb::RemovalsQuery { dirs: vec![dir], name, ..Default::default() };
         let mut tops = Vec::new();
@@ -108,7 +118,7 @@ impl<M: MetaApi> Search<M> {
     async fn below_live(&mut self, top: u64) -> Result<(), ClientError> {
         let mut walk = Walk::new(self.vfs.meta.clone(), self.caller.creds(), top, ListingDetail::Names);
         self.paths.insert(top, Bytes::new());
-        while let Some(step) = walk.next().await? {
+        while let Some(step) = walk.next_step().await? {
             self.records.check_wanted()?;
             let Step::Entry(mut path, entry) = step else { continue };
             let is_plain_dir = entry.kind() == FileKind::Directory && entry.attr.is_some_and(|dir| !dir.read_only);

@@ -2,13 +2,12 @@
 
 use crate::{Outages, Vfs};
 use holdfast_common::wait::{Awaited, Wait};
-use holdfast_meta::MetaApi;
 use std::time::Duration;
 
 /// A wait without progress counts as an outage after this time. A change of the leader takes less.
 pub const STALL_MAX: Duration = Duration::from_secs(2);
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// Empty unless there is an outage.
     pub fn waits(&self) -> Vec<Wait> {
         let time = self.meta.longest_wait();

@@ -23,11 +23,12 @@ use crate::permissions::{R_OK, X_OK};
 use crate::process::{self, Status};
 use crate::tree_walks::Records;
 use crate::{Caller, Fh, Vfs};
+use futures::future::BoxFuture;
 use futures::{TryStreamExt, stream};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::Aim;
-use holdfast_meta::MetaApi;
+use holdfast_meta::Meta;
 use holdfast_meta::walk::{Step, Walk};
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, FileKind, ListingDetail};
@@ -46,52 +47,56 @@ fn is_weak_root(caller: &Caller) -> bool {
     caller.uid == 0 && !caller.has_any(status().as_ref(), DAC_OVERRIDE | DAC_READ_SEARCH)
 }
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// Begins a walk over the digests below an open directory. If the mount cannot walk for this caller now, the reply
     /// is a page of the directory's own names.
     ///
     /// # Errors
     /// EBADF, EACCES.
-    pub async fn begin_diff_walk(
+    pub fn begin_diff_walk(
         self: &Arc<Self>,
         caller: Caller,
         fh: Fh,
         request: pb::DiffWalkRequest,
-    ) -> Result<pb::WalkReply, ClientError> {
-        let top = self.files.dir(fh)?.ino;
-        if !request.wants_page && self.check_walker(caller, top).await.is_ok() {
-            let behind = request.behind.clone();
-            let walk = Walk::new(self.meta.clone(), caller.creds(), top.get(), ListingDetail::Digests);
-            let walk = walk.after(cookie_before(&behind));
-            let vfs = self.clone();
-            let begun = self.tree_walks.begin(fh, caller.uid, |records| async move {
-                let may_enter = |dir| vfs.may_use(&caller, Some(dir), R_OK | X_OK);
-                list_digests(&*vfs.meta, walk, &behind, records, may_enter, |_, _| {}).await
-            });
-            if begun.is_ok() {
-                return Ok(pb::WalkReply::default());
+    ) -> BoxFuture<'_, Result<pb::WalkReply, ClientError>> {
+        Box::pin(async move {
+            let top = self.files.dir(fh)?.ino;
+            if !request.wants_page && self.check_walker(caller, top).await.is_ok() {
+                let behind = request.behind.clone();
+                let walk = Walk::new(self.meta.clone(), caller.creds(), top.get(), ListingDetail::Digests);
+                let walk = walk.after(cookie_before(&behind));
+                let vfs = self.clone();
+                let begun = self.tree_walks.begin(fh, caller.uid, |records| async move {
+                    let may_enter = |dir| vfs.may_use(&caller, Some(dir), R_OK | X_OK);
+                    list_digests(&vfs.meta, walk, &behind, records, may_enter, |_, _| {}).await
+                });
+                if begun.is_ok() {
+                    return Ok(pb::WalkReply::default());
+                }
             }
-        }
-        self.digests(caller, top, &request.behind).await
+            self.digests(caller, top, &request.behind).await
+        })
     }
 
     /// Begins a walk that does the small files below an open directory.
     ///
     /// # Errors
     /// EBADF, EACCES, EBUSY. EPERM: only the kernel can tell what this caller may read.
-    pub async fn begin_warmup_walk(
+    pub fn begin_warmup_walk(
         self: &Arc<Self>,
         caller: Caller,
         fh: Fh,
         request: pb::WarmupWalkRequest,
-    ) -> Result<(), ClientError> {
-        let aim = pb::CacheAim::try_from(request.aim).map_err(|_| FsErrno::Inval)?;
-        let top = self.files.dir(fh)?.ino;
-        self.check_walker(caller, top).await?;
-        let walk = Walk::new(self.meta.clone(), caller.creds(), top.get(), ListingDetail::Pieces);
-        let warmup = Warmup { vfs: self.clone(), caller, aim: aim.into() };
-        let files_max = request.files_max as usize;
-        self.tree_walks.begin(fh, caller.uid, |records| async move { warmup.run(walk, files_max, records).await })
+    ) -> BoxFuture<'_, Result<(), ClientError>> {
+        Box::pin(async move {
+            let aim = pb::CacheAim::try_from(request.aim).map_err(|_| FsErrno::Inval)?;
+            let top = self.files.dir(fh)?.ino;
+            self.check_walker(caller, top).await?;
+            let walk = Walk::new(self.meta.clone(), caller.creds(), top.get(), ListingDetail::Pieces);
+            let warmup = Warmup { vfs: self.clone(), caller, aim: aim.into() };
+            let files_max = request.files_max as usize;
+            self.tree_walks.begin(fh, caller.uid, |records| async move { warmup.run(walk, files_max, records).await })
+        })
     }
 
     /// # Errors
@@ -107,8 +112,8 @@ impl<M: MetaApi> Vfs<M> {
     ///
     /// # Errors
     /// ESTALE: the walk cannot go on.
-    pub async fn continue_walk(&self, fh: Fh, received_count: u64) -> Result<pb::WalkReply, ClientError> {
-        self.tree_walks.take(fh, received_count).await
+    pub fn continue_walk(&self, fh: Fh, received_count: u64) -> BoxFuture<'_, Result<pb::WalkReply, ClientError>> {
+        Box::pin(async move { self.tree_walks.take(fh, received_count).await })
     }
 
     pub(super) async fn may_use(
@@ -124,16 +129,16 @@ impl<M: MetaApi> Vfs<M> {
 
 /// Sends the digest of each name, except for those of the top up to `behind`. `complete` may add to a digest, and gets
 /// the directory of its name.
-pub(super) async fn list_digests<M: MetaApi, F: Future<Output = Result<bool, ClientError>>>(
-    meta: &M,
-    mut walk: Walk<M>,
+pub(super) async fn list_digests<F: Future<Output = Result<bool, ClientError>>>(
+    meta: &Meta,
+    mut walk: Walk,
     behind: &[u8],
     records: Records,
     may_enter: impl Fn(pb::Attr) -> F,
     complete: impl Fn(&mut pb::Digest, u64),
 ) -> Result<(), ClientError> {
     let failure = |depth, errno: FsErrno| pb::WalkRecord { depth, errno: errno.number(), ..Default::default() };
-    while let Some(step) = walk.next().await? {
+    while let Some(step) = walk.next_step().await? {
         let open_count = walk.way().len() as u32;
         let entry = match step {
             Step::Entry(_, entry) => entry,
@@ -166,14 +171,14 @@ pub(super) async fn list_digests<M: MetaApi, F: Future<Output = Result<bool, Cli
 }
 
 /// Does the small files of a tree. All else is left to the command, which also finds the causes of errors.
-struct Warmup<M: MetaApi> {
-    vfs: Arc<Vfs<M>>,
+struct Warmup {
+    vfs: Arc<Vfs>,
     caller: Caller,
     aim: Aim,
 }
 
-impl<M: MetaApi> Warmup<M> {
-    async fn run(&self, walk: Walk<M>, files_max: usize, records: Records) -> Result<(), ClientError> {
+impl Warmup {
+    async fn run(&self, walk: Walk, files_max: usize, records: Records) -> Result<(), ClientError> {
         let records = &records;
         let entries = stream::try_unfold(walk, |mut walk| async move {
             Ok::<_, ClientError>(self.next(&mut walk).await?.map(|found| (found, walk)))
@@ -186,8 +191,8 @@ impl<M: MetaApi> Warmup<M> {
     }
 
     /// The next file, symbolic link, or directory that the walk does not enter.
-    async fn next(&self, walk: &mut Walk<M>) -> Result<Option<(Vec<u8>, pb::ListedEntry)>, ClientError> {
-        while let Some(step) = walk.next().await? {
+    async fn next(&self, walk: &mut Walk) -> Result<Option<(Vec<u8>, pb::ListedEntry)>, ClientError> {
+        while let Some(step) = walk.next_step().await? {
             let Step::Entry(path, entry) = step else { continue };
             match entry.kind() {
                 FileKind::Regular | FileKind::Symlink => return Ok(Some((path, entry))),

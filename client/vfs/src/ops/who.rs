@@ -3,9 +3,9 @@
 use crate::permissions::R_OK;
 use crate::process::tree;
 use crate::{Caller, Fh, Vfs};
+use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_common::{Ino, random};
-use holdfast_meta::MetaApi;
 use holdfast_proto::features::Feature;
 use holdfast_proto::limits::LOCK_LAST_BYTE;
 use holdfast_proto::{FsErrno, pb};
@@ -18,22 +18,25 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 /// Each new leader begins again. An outage does not count.
 const INQUIRY_MAX: Duration = Duration::from_secs(60);
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// # Errors
     /// EACCES: the caller may not read the file. EBUSY: too many are asking. EOPNOTSUPP: the cluster is too old, or
     /// this mount shows a past moment.
-    pub async fn who(&self, caller: Caller, ino: Ino, fh: Fh) -> Result<pb::WhoUsesReply, ClientError> {
-        if self.meta.is_frozen() || !Feature::UserQueries.is_at(self.meta.level()) {
-            return Err(FsErrno::OpNotSupp.into());
-        }
-        // Each other handle was opened for reading.
-        if self.files.file(fh).is_ok_and(|handle| handle.writable) {
-            self.access(caller, ino, R_OK).await?;
-        }
-        let asker = Some(pb::WhoAsker { handle: fh.0, pid: tree::process_of(caller.pid) });
-        let ask = pb::WhoQuery { ino: ino.get(), inquiry: random::number(), asker };
-        let clients = self.outages().timeout(INQUIRY_MAX, self.inquire(caller, ask)).await.ok_or(FsErrno::Busy)??;
-        Ok(report(clients))
+    pub fn who(&self, caller: Caller, ino: Ino, fh: Fh) -> BoxFuture<'_, Result<pb::WhoUsesReply, ClientError>> {
+        Box::pin(async move {
+            if self.meta.is_frozen() || !Feature::UserQueries.is_at(self.meta.level()) {
+                return Err(FsErrno::OpNotSupp.into());
+            }
+            // Each other handle was opened for reading.
+            if self.files.file(fh).is_ok_and(|handle| handle.writable) {
+                self.access(caller, ino, R_OK).await?;
+            }
+            let asker = Some(pb::WhoAsker { handle: fh.0, pid: tree::process_of(caller.pid) });
+            let ask = pb::WhoQuery { ino: ino.get(), inquiry: random::number(), asker };
+            let clients =
+                self.outages().timeout(INQUIRY_MAX, self.inquire(caller, ask)).await.ok_or(FsErrno::Busy)??;
+            Ok(report(clients))
+        })
     }
 
     /// Repeats the query until the leader has the answers of all clients.

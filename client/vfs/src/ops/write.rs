@@ -5,14 +5,14 @@ use crate::pages::{Write, page_bytes};
 use crate::process::system_call::SystemCall;
 use crate::writer::{Closing, WriteRequest};
 use crate::{Caller, RequestContext, Route, Transfer, Vfs, WriteMode};
+use futures::future::BoxFuture;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Payload, Rest, Scope, WHOLE_APPEND_BYTES_MAX};
-use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use std::ops::Range;
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// Takes `data`, or the part of it that fits into the volume, and returns its length. The bytes may be borrowed.
     /// Waits while the buffers are full. `unprivileged`: the writer, if it lacks CAP_FSETID. The write clears set-ID
     /// bits then. Bits that this mount knows of are cleared before the write, others by its commit.
@@ -23,29 +23,31 @@ impl<M: MetaApi> Vfs<M> {
     /// # Errors
     /// EBADF (also: not open for writing), EFBIG, ENOSPC. EIO: earlier data of the file or a lock was lost.
     /// EBUSY: another machine may write this database of LMDB.
-    pub async fn write(
-        &self,
-        cx: RequestContext<'_>,
+    pub fn write<'a>(
+        &'a self,
+        cx: RequestContext<'a>,
         transfer: Transfer,
         mode: WriteMode,
         data: Payload,
         unprivileged: Option<Caller>,
-    ) -> Result<u32, ClientError> {
-        let Transfer { fh, route, .. } = transfer;
-        if route == Route::Mapping {
-            let ino = self.files.file(fh)?.ino;
-            // The kernel does not send refused pages again.
-            return Box::pin(self.write_back(cx, transfer, data))
-                .await
-                .inspect_err(|_| self.data.discard_refused_pages(ino));
-        }
-        let len = data.len();
-        let taken = self.write_for_call(cx, transfer, mode, data, unprivileged).await;
-        if route == Route::Pages && taken != Ok(len as u32) {
-            // The kernel has copied all bytes into its pages already.
-            self.pages.invalidate(self.files.file(fh)?.ino);
-        }
-        taken
+    ) -> BoxFuture<'a, Result<u32, ClientError>> {
+        Box::pin(async move {
+            let Transfer { fh, route, .. } = transfer;
+            if route == Route::Mapping {
+                let ino = self.files.file(fh)?.ino;
+                // The kernel does not send refused pages again.
+                return Box::pin(self.write_back(cx, transfer, data))
+                    .await
+                    .inspect_err(|_| self.data.discard_refused_pages(ino));
+            }
+            let len = data.len();
+            let taken = self.write_for_call(cx, transfer, mode, data, unprivileged).await;
+            if route == Route::Pages && taken != Ok(len as u32) {
+                // The kernel has copied all bytes into its pages already.
+                self.pages.invalidate(self.files.file(fh)?.ino);
+            }
+            taken
+        })
     }
 
     /// Takes the bytes of a write(2).

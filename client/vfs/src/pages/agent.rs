@@ -10,7 +10,6 @@ use crate::process::system_call::SystemCall;
 use futures::future::{BoxFuture, ready};
 use holdfast_common::Ino;
 use holdfast_daemon::task;
-use holdfast_meta::MetaApi;
 use holdfast_notes::kinds;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -44,7 +43,7 @@ impl Default for SharedAgent {
     }
 }
 
-impl<M: MetaApi> PageCache<M> {
+impl PageCache {
     pub(super) fn start_attach(self: &Arc<Self>, kernel: &dyn KernelCache, ino: Ino) {
         let generation = self.update(ino, |pages| pages.generation).unwrap_or(0);
         let call = kernel.agent().map_or_else(fails, |agent| agent.attach(ino, generation));

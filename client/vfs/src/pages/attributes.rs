@@ -5,7 +5,6 @@ use super::{DropGuard, PageCache, Pages};
 use crate::RequestContext;
 use crate::process::system_call::SystemCall;
 use holdfast_common::{HasIno, Ino};
-use holdfast_meta::MetaApi;
 use holdfast_proto::bugs::{Bug, planted};
 use holdfast_proto::pb;
 use std::sync::Arc;
@@ -37,7 +36,7 @@ fn known_of(attr: &pb::Attr) -> Option<Known> {
     (attr.kind() == pb::FileKind::Regular).then_some(known)
 }
 
-impl<M: MetaApi> PageCache<M> {
+impl PageCache {
     /// Prepares the kernel for a reply to a lookup or a getattr.
     pub async fn show(self: &Arc<Self>, thread: u32, attr: &mut pb::Attr, request: AttrRequest) {
         let Some((kernel, shown)) = self.kernel.get().zip(known_of(attr)) else { return };

@@ -6,12 +6,11 @@
 use super::{PageCache, Pages, page_bytes};
 use holdfast_daemon::task;
 use holdfast_data::OpenFile;
-use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-impl<M: MetaApi> PageCache<M> {
+impl PageCache {
     /// A program can map the file for writing now. Pages from earlier opens get bases, or the next refresh drops them.
     pub(crate) async fn keep_or_drop_old_pages(&self, file: &OpenFile) {
         if file.has_page_bases() {

@@ -12,7 +12,6 @@ use super::{DropGuard, PageCache, page_bytes};
 use bytes::Bytes;
 use holdfast_common::Ino;
 use holdfast_data::Payload;
-use holdfast_meta::MetaApi;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use twox_hash::XxHash3_64;
@@ -52,7 +51,7 @@ fn fingerprint(page: &[u8]) -> u64 {
     XxHash3_64::oneshot(&page[..len])
 }
 
-impl<M: MetaApi> PageCache<M> {
+impl PageCache {
     pub(super) fn has_large_folios(&self) -> bool {
         self.kernel.get().is_some_and(|kernel| kernel.has_large_folios())
     }

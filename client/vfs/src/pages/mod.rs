@@ -21,7 +21,6 @@ use holdfast_common::lru::Lru;
 use holdfast_common::{HasIno, Ino};
 use holdfast_daemon::task;
 use holdfast_data::Data;
-use holdfast_meta::MetaApi;
 use holdfast_notes::Notes;
 use holdfast_notes::kinds::LastAppend;
 use holdfast_proto::bugs::{Bug, planted};
@@ -46,8 +45,8 @@ struct Table {
 }
 
 /// Keeps the kernel's cache of all files of a mount consistent with `data`.
-pub struct PageCache<M: MetaApi> {
-    data: Arc<Data<M>>,
+pub struct PageCache {
+    data: Arc<Data>,
     /// Unset in a client without a mount.
     kernel: OnceLock<Box<dyn KernelCache>>,
     table: Mutex<Table>,
@@ -87,9 +86,9 @@ fn use_of(fh: Fh, handle: &FileHandle) -> HandleUse {
     }
 }
 
-impl<M: MetaApi> PageCache<M> {
+impl PageCache {
     /// So many closed files are remembered. The others lose their pages at the next open.
-    pub fn new(data: Arc<Data<M>>, notes: Notes, outages: Outages, closed_max: usize) -> Arc<Self> {
+    pub fn new(data: Arc<Data>, notes: Notes, outages: Outages, closed_max: usize) -> Arc<Self> {
         let table = Table {
             open: HashMap::new(),
             closed: Lru::sparing(closed_max, |kept| kept.resizes > 0 || kept.lock_holder.is_some()),

@@ -6,7 +6,6 @@ use super::PageCache;
 use crate::KernelCache;
 use holdfast_common::Ino;
 use holdfast_daemon::task;
-use holdfast_meta::MetaApi;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +15,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 /// One look without a slow fill may only have met the change from one slow fill to the next.
 const FAST_LOOKS_MIN: u32 = 2;
 
-impl<M: MetaApi> PageCache<M> {
+impl PageCache {
     /// Calls `send` when the kernel can spare a thread, or when no slow fill has pages of the range.
     pub(super) fn notify(
         self: &Arc<Self>,

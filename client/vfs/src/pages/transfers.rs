@@ -10,7 +10,6 @@ use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_data::{OpenFile, Rest, Scope};
-use holdfast_meta::MetaApi;
 use holdfast_notes::kinds::LastAppend;
 use holdfast_proto::FsErrno;
 use std::ops::Range;
@@ -21,7 +20,7 @@ use tokio::sync::oneshot;
 /// A drop that takes longer without a fill waits for the write's own last page.
 const DROP_TIMEOUT: Duration = Duration::from_millis(100);
 
-impl<M: MetaApi> PageCache<M> {
+impl PageCache {
     /// Reads for the kernel's pages.
     ///
     /// # Errors
@@ -137,7 +136,7 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// Counts a write while the result lives.
-    pub fn writing<'a>(&'a self, ino: Ino, write: &'a Write) -> DropGuard<impl FnMut() + use<'a, M>> {
+    pub fn writing<'a>(&'a self, ino: Ino, write: &'a Write) -> DropGuard<impl FnMut() + use<'a>> {
         self.update(ino, |pages| pages.begin_write(write));
         DropGuard(move || _ = self.with(ino, |pages, _, _| pages.end_write(write)))
     }
@@ -199,7 +198,7 @@ impl<M: MetaApi> PageCache<M> {
     }
 
     /// The drops end also if their caller stops waiting.
-    fn start_drops(self: &Arc<Self>, ino: Ino, parts: &[Range<u64>]) -> impl Future + use<M> {
+    fn start_drops(self: &Arc<Self>, ino: Ino, parts: &[Range<u64>]) -> impl Future + use<> {
         let start = |part: &Range<u64>| {
             let (done, dropped) = oneshot::channel();
             let offset = part.start;

@@ -10,7 +10,6 @@ use super::Permissions;
 use crate::{Caller, linux};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 
 /// Since this version, the kernel clears set-group-ID in the mode of a new file if the caller is not in its group.
@@ -52,7 +51,7 @@ impl From<Caller> for XattrSetter {
     }
 }
 
-impl<M: MetaApi> Permissions<M> {
+impl Permissions {
     /// As `Caller::is_hidden`. Without a kernel, nobody has checked the caller.
     pub(crate) fn cannot_see(&self, caller: &Caller) -> bool {
         self.pages.kernel().is_some() && caller.is_hidden()

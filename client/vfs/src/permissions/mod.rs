@@ -24,7 +24,6 @@ use crate::pages::PageCache;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_common::{HasIno, Ino};
-use holdfast_meta::MetaApi;
 use holdfast_proto::acl::{self, Acl};
 use holdfast_proto::xattr::ACL_ACCESS;
 use holdfast_proto::{FsErrno, pb};
@@ -35,13 +34,13 @@ pub const W_OK: u32 = 2;
 pub const X_OK: u32 = 1;
 
 /// Decides what a caller may do, and with which credentials the cluster hears of it.
-pub struct Permissions<M: MetaApi> {
-    pages: Arc<PageCache<M>>,
-    attributes: Arc<Attributes<M>>,
+pub struct Permissions {
+    pages: Arc<PageCache>,
+    attributes: Arc<Attributes>,
 }
 
-impl<M: MetaApi> Permissions<M> {
-    pub(crate) fn new(base: &Base<M>, attributes: Arc<Attributes<M>>) -> Self {
+impl Permissions {
+    pub(crate) fn new(base: &Base, attributes: Arc<Attributes>) -> Self {
         Permissions { pages: base.pages.clone(), attributes }
     }
 

@@ -14,7 +14,7 @@ use crate::{Caller, Device, attr_of, path};
 use bytes::Bytes;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::{Meta, own_creds};
 use holdfast_proto::limits::MOVE_DEPTH_MAX;
 use holdfast_proto::{FsErrno, ROOT_INO, pb};
 use std::collections::{HashMap, HashSet};
@@ -72,7 +72,7 @@ struct Way {
 }
 
 impl Way {
-    async fn follow(meta: &impl MetaApi, from: u64, names: &[Bytes]) -> Result<Way, ClientError> {
+    async fn follow(meta: &Meta, from: u64, names: &[Bytes]) -> Result<Way, ClientError> {
         let mut dirs = Vec::new();
         let mut at = from;
         for name in names {
@@ -91,7 +91,7 @@ impl Namespace {
     /// None: /proc does not show the caller.
     pub async fn of(
         caller: &Caller,
-        meta: &impl MetaApi,
+        meta: &Meta,
         root: Ino,
         device: Option<Device>,
     ) -> Result<Option<Namespace>, ClientError> {
@@ -144,7 +144,7 @@ impl Namespace {
     }
 
     /// Whether a path below a directory passes a mount point, ends at one, or has one below it.
-    pub async fn meets_mounts(&self, meta: &impl MetaApi, dir: u64, path: &[u8]) -> Result<bool, ClientError> {
+    pub async fn meets_mounts(&self, meta: &Meta, dir: u64, path: &[u8]) -> Result<bool, ClientError> {
         if !self.has_mounts_below(dir) {
             return Ok(false);
         }
@@ -155,7 +155,7 @@ impl Namespace {
     }
 
     /// Whether a directory is shown. It asks about nothing above the mount's `root`, where a grant may end.
-    pub async fn shows_dir(&self, meta: &impl MetaApi, root: Ino, dir: u64) -> Result<bool, ClientError> {
+    pub async fn shows_dir(&self, meta: &Meta, root: Ino, dir: u64) -> Result<bool, ClientError> {
         let mut at = dir;
         for _ in 0..=MOVE_DEPTH_MAX {
             if self.roots.contains(&at) {

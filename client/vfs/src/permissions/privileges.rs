@@ -7,7 +7,6 @@ use super::Permissions;
 use crate::Caller;
 use crate::process::{self, Status};
 use holdfast_common::Ino;
-use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 
 /// Bits of capabilities(7).
@@ -45,7 +44,7 @@ impl Caller {
     }
 }
 
-impl<M: MetaApi> Permissions<M> {
+impl Permissions {
     /// The credentials for a change of an inode: root's, if the caller has one of these capabilities over it.
     pub(crate) async fn creds_over(&self, caller: &Caller, ino: Ino, capabilities: u64) -> pb::Creds {
         let status = caller.status();

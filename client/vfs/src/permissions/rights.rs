@@ -7,7 +7,7 @@ use crate::Caller;
 use crate::process::{self, Status};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
+use holdfast_meta::Meta;
 use holdfast_proto::acl::{self, Acl, Tag};
 use holdfast_proto::xattr::ACL_ACCESS;
 use holdfast_proto::{FsErrno, pb};
@@ -55,7 +55,7 @@ impl Rights {
     }
 
     /// Whether the mode and the ACL of an inode allow `wanted`. `meta` is the state that has the inode.
-    pub async fn allow_in(&self, meta: &impl MetaApi, attr: &pb::Attr, wanted: u32) -> Result<bool, ClientError> {
+    pub async fn allow_in(&self, meta: &Meta, attr: &pb::Attr, wanted: u32) -> Result<bool, ClientError> {
         if self.have_all(attr) || !acl::is_asked(PLAIN_ROOT, attr.mode, attr.xattrs) {
             return Ok(self.allow(attr, None, wanted));
         }

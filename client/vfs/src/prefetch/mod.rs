@@ -33,7 +33,7 @@ use holdfast_common::{HasIno, Ino};
 use holdfast_daemon::task;
 use holdfast_data::{Data, OpenFile, Prefetcher};
 use holdfast_meta::pages::Pages;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::{Meta, own_creds};
 use holdfast_proto::pb;
 use listing::Listing;
 use parking_lot::Mutex;
@@ -48,9 +48,9 @@ const TO_DISK_MAX: usize = 96;
 /// How often a data set that waits for its readers looks again.
 const WAIT_PAUSE: Duration = Duration::from_millis(50);
 
-pub(crate) struct DirectoryPrefetcher<M> {
-    meta: Arc<M>,
-    prefetcher: Arc<Prefetcher<M>>,
+pub(crate) struct DirectoryPrefetcher {
+    meta: Meta,
+    prefetcher: Arc<Prefetcher>,
     /// Nothing above it is listed.
     root: Ino,
     began: Instant,
@@ -58,8 +58,8 @@ pub(crate) struct DirectoryPrefetcher<M> {
     data_set: Mutex<DataSet>,
 }
 
-impl<M: MetaApi> DirectoryPrefetcher<M> {
-    pub fn new(meta: Arc<M>, data: &Data<M>, root: Ino) -> Arc<Self> {
+impl DirectoryPrefetcher {
+    pub fn new(meta: Meta, data: &Data, root: Ino) -> Arc<Self> {
         let prefetcher = data.prefetcher();
         let walks = Walks::new(prefetcher.budget() / 3).into();
         Arc::new(DirectoryPrefetcher {
@@ -73,7 +73,7 @@ impl<M: MetaApi> DirectoryPrefetcher<M> {
     }
 
     /// Call it before each read.
-    pub fn on_read(self: &Arc<Self>, data: &Data<M>, file: &OpenFile, offset: u64, len: u32) {
+    pub fn on_read(self: &Arc<Self>, data: &Data, file: &OpenFile, offset: u64, len: u32) {
         let (reading, now) = (file.count_read(offset, len), self.began.elapsed());
         // The files of a directory that this client owns are mostly those that it has just written, and still has.
         if reading.dir == Ino::NONE || self.prefetcher.budget() == 0 || self.meta.owns(reading.dir.get()) {
@@ -111,14 +111,14 @@ impl<M: MetaApi> DirectoryPrefetcher<M> {
     async fn list(&self, dir: Ino, count: usize) -> Option<Listing> {
         let (creds, mut pages) = (own_creds(), Pages::new(dir.get(), PAGE_BYTES, true));
         let (first, about) = futures::join!(
-            pages.next(&*self.meta, &creds),
+            pages.next(&self.meta, &creds),
             self.meta.query(&creds, pb::GetattrQuery { ino: dir.get() })
         );
         let parent = about.ok()?.reply.attr?.parent;
         let parent = if dir == self.root { 0 } else { parent };
         let mut entries = first.ok()?;
         while !pages.is_over() && entries.len() < count {
-            entries.extend(pages.next(&*self.meta, &creds).await.ok()?);
+            entries.extend(pages.next(&self.meta, &creds).await.ok()?);
         }
         // Sorting many names takes long.
         task::spawn_blocking(move || Listing::new(Ino::new(parent), entries, !pages.is_over())).await.ok()
@@ -134,7 +134,7 @@ impl<M: MetaApi> DirectoryPrefetcher<M> {
     /// The files of a directory with their sizes, each when its turn has come.
     fn files_to_fetch(&self, dir: Ino, cache_bytes: u64) -> impl futures::Stream<Item = (Ino, u64)> + Send {
         let pages = futures::stream::unfold(Pages::new(dir.get(), PAGE_BYTES, true), move |mut pages| async move {
-            let page = pages.next(&*self.meta, &own_creds()).await.ok().filter(|page| !page.is_empty())?;
+            let page = pages.next(&self.meta, &own_creds()).await.ok().filter(|page| !page.is_empty())?;
             Some((page, pages))
         });
         let sized = |entry: pb::DirEntry| Some((entry.ino(), listing::size_of(&entry)?));

@@ -9,7 +9,7 @@ use super::Reader;
 use crate::atimes::{AtimePolicy, clock};
 use holdfast_common::HasIno;
 use holdfast_data::SessionId;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::own_creds;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb;
 use std::hash::{BuildHasher, RandomState};
@@ -21,7 +21,7 @@ const TELL_EVERY: Duration = Duration::from_secs(30);
 /// Each mount shortens that time by up to this.
 const SPREAD_MS: u64 = 10_000;
 
-impl<M: MetaApi> Reader<M> {
+impl Reader {
     /// A file or directory with these attributes is read now. Returns whether that moves the access time.
     pub(crate) fn note_read(&self, attr: &pb::Attr) -> bool {
         let now = clock();
@@ -36,7 +36,7 @@ impl<M: MetaApi> Reader<M> {
     /// Sends access times to the server from time to time, for as long as the mount lives.
     pub async fn send_atimes_forever(self: Arc<Self>) {
         // Mounts that were started together do not send together.
-        let spread_ms = RandomState::new().hash_one(SessionId::of(&*self.meta)) % SPREAD_MS;
+        let spread_ms = RandomState::new().hash_one(SessionId::of(&self.meta)) % SPREAD_MS;
         loop {
             tokio::time::sleep(TELL_EVERY - Duration::from_millis(spread_ms)).await;
             self.send_atimes().await;

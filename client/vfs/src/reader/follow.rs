@@ -8,7 +8,7 @@ use futures::StreamExt;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::own_creds;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ const DROPPED_WITHIN: Duration = Duration::from_secs(1);
 /// Files whose attributes are asked for at the same time.
 const REFRESHES_MAX: usize = 32;
 
-impl<M: MetaApi> Reader<M> {
+impl Reader {
     /// Never returns.
     pub async fn follow_open_files(self: Arc<Self>) {
         // Those of an earlier process of the mount.

@@ -18,26 +18,26 @@ use bytes::Bytes;
 use holdfast_common::HasIno;
 use holdfast_common::error::ClientError;
 use holdfast_data::Data;
-use holdfast_meta::MetaApi;
+use holdfast_meta::Meta;
 use holdfast_proto::pb;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 /// All that a client knows about its reads.
-pub struct Reader<M: MetaApi> {
-    meta: Arc<M>,
-    data: Arc<Data<M>>,
+pub struct Reader {
+    meta: Meta,
+    data: Arc<Data>,
     options: VfsOptions,
     inodes: Arc<Inodes>,
-    pages: Arc<PageCache<M>>,
+    pages: Arc<PageCache>,
     files: Arc<OpenFiles>,
-    attributes: Arc<Attributes<M>>,
-    prefetcher: Arc<DirectoryPrefetcher<M>>,
+    attributes: Arc<Attributes>,
+    prefetcher: Arc<DirectoryPrefetcher>,
 }
 
-impl<M: MetaApi> Reader<M> {
-    pub(crate) fn new(base: &Base<M>, attributes: Arc<Attributes<M>>) -> Self {
+impl Reader {
+    pub(crate) fn new(base: &Base, attributes: Arc<Attributes>) -> Self {
         Reader {
             meta: base.meta.clone(),
             data: base.data.clone(),

@@ -2,7 +2,6 @@
 
 use super::Writer;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -15,7 +14,7 @@ pub enum Closing {
     RefusesWrites,
 }
 
-impl<M: MetaApi> Writer<M> {
+impl Writer {
     /// Returns the state before.
     pub fn set_closing(&self, closing: Closing) -> Closing {
         [Closing::No, Closing::RefusesOpens, Closing::RefusesWrites]

@@ -4,7 +4,7 @@
 use super::Writer;
 use crate::process::{self, Status};
 use crate::{Fh, FileHandle};
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::own_creds;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb;
 use parking_lot::Mutex;
@@ -89,7 +89,7 @@ fn is_failing(thread: u32) -> bool {
     exit_code.is_some_and(|code| code != 0) && process::has_own_proc()
 }
 
-impl<M: MetaApi> Writer<M> {
+impl Writer {
     pub fn take_settings(&self, settings: &pb::VolumeSettings) {
         self.finishes.are_wanted.store(settings.keep_changes_s > 0, Relaxed);
     }

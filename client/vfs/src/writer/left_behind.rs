@@ -5,11 +5,10 @@
 use super::Writer;
 use crate::process::{Lives, dying};
 use holdfast_data::Scope;
-use holdfast_meta::MetaApi;
 use holdfast_proto::bugs::{Bug, planted};
 use std::time::Instant;
 
-impl<M: MetaApi> Writer<M> {
+impl Writer {
     /// For the model of the kernel. Call it before the first request.
     pub fn set_lives(&self, lives: Box<dyn Lives>) {
         self.lives.get_or_init(|| lives);

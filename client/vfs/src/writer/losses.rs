@@ -7,13 +7,12 @@ use super::Writer;
 use crate::RequestContext;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use holdfast_notes::kinds;
 use parking_lot::{MappedMutexGuard, MutexGuard};
 use std::task::{Context, Poll};
 use tokio::sync::mpsc::UnboundedReceiver;
 
-impl<M: MetaApi> Writer<M> {
+impl Writer {
     /// Marks the losses so far.
     pub fn hear_losses(&self) {
         let Some(mut losses) = self.losses() else { return };

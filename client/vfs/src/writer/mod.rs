@@ -25,7 +25,7 @@ use finishes::Finishes;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Data, Payload, Rest, SessionId, Unsaved, WrittenBy};
-use holdfast_meta::MetaApi;
+use holdfast_meta::Meta;
 use holdfast_notes::Notes;
 use holdfast_proto::limits::FILE_BYTES_MAX;
 use holdfast_proto::range_lock::Mode;
@@ -53,14 +53,14 @@ pub(crate) struct WriteRequest<'a> {
 }
 
 /// All that a client knows about its writes, beside their bytes.
-pub struct Writer<M: MetaApi> {
-    meta: Arc<M>,
-    data: Arc<Data<M>>,
+pub struct Writer {
+    meta: Meta,
+    data: Arc<Data>,
     notes: Notes,
     inodes: Arc<Inodes>,
-    pages: Arc<PageCache<M>>,
+    pages: Arc<PageCache>,
     files: Arc<OpenFiles>,
-    attributes: Arc<Attributes<M>>,
+    attributes: Arc<Attributes>,
     room: Room,
     finishes: Finishes,
     kept_files: KeptFiles,
@@ -70,8 +70,8 @@ pub struct Writer<M: MetaApi> {
     lives: OnceLock<Box<dyn Lives>>,
 }
 
-impl<M: MetaApi> Writer<M> {
-    pub(crate) fn new(base: &Base<M>, attributes: Arc<Attributes<M>>) -> Self {
+impl Writer {
+    pub(crate) fn new(base: &Base, attributes: Arc<Attributes>) -> Self {
         Writer {
             meta: base.meta.clone(),
             data: base.data.clone(),
@@ -173,7 +173,7 @@ mod tests {
     use holdfast_proto::xattr::mark;
 
     /// A writer, and an empty file with these marks in a volume with room for 6 bytes.
-    fn writer(marks: u32) -> (Writer<FakeMeta>, FileHandle) {
+    fn writer(marks: u32) -> (Writer, FileHandle) {
         let mut attr = pb::Attr { xattrs: marks, ..file_attr(Ino::new(7), 0, 1) };
         let meta = FakeMeta::new(move |call| match call {
             Call::Ask(pb::query::Ask::Statfs(_)) => say(&pb::StatfsReply { capacity_bytes: 6, ..Default::default() }),
@@ -185,7 +185,7 @@ mod tests {
     }
 
     /// Writes 4 bytes. None: at the end.
-    async fn write(writer: &Writer<FakeMeta>, handle: &FileHandle, at: Option<u64>) -> Result<Range<u64>, ClientError> {
+    async fn write(writer: &Writer, handle: &FileHandle, at: Option<u64>) -> Result<Range<u64>, ClientError> {
         let request = WriteRequest {
             fh: Fh(1),
             handle,

@@ -6,7 +6,7 @@ use super::Writer;
 use crate::FileHandle;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Limit, Scope};
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::own_creds;
 use holdfast_proto::{FsErrno, pb};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -99,7 +99,7 @@ impl Room {
     }
 }
 
-impl<M: MetaApi> Writer<M> {
+impl Writer {
     /// The limits of the volume or its quotas have changed.
     pub(crate) fn forget_room(&self) {
         self.room.forget();

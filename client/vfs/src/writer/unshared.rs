@@ -8,7 +8,6 @@ use super::Writer;
 use holdfast_common::Ino;
 use holdfast_daemon::task;
 use holdfast_data::{OpenFile, Sharing};
-use holdfast_meta::MetaApi;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -28,7 +27,7 @@ impl Default for KeptFiles {
     }
 }
 
-impl<M: MetaApi> Writer<M> {
+impl Writer {
     /// A file was made without a name, or has lost its last one. Only a kernel can tell when it is out of reach.
     pub(crate) fn note_nameless(&self, ino: Ino, sharing: Sharing) {
         if self.pages.kernel().is_some() {

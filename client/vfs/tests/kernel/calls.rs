@@ -115,7 +115,7 @@ impl File {
         let address = File::allocate(inode);
         let created = inode.server.ask(thread, "create", |vfs, state| async move {
             let mode = AskedMode { mode: 0o644, umask: 0 };
-            match vfs.create(state.context(), thread.caller(), Ino::ROOT, NAME, mode, libc::O_RDWR).await {
+            match vfs.create(state.context(), thread.caller().into(), Ino::ROOT, NAME, mode, libc::O_RDWR).await {
                 Ok((attr, opened)) => {
                     Ok(Some((Attr { has_lifetime: vfs.may_cache_created(&attr), ..Attr::uncached(&attr) }, opened)))
                 }

@@ -1,19 +1,20 @@
 //! metad's state machine with several sessions, and an object store. Answers and pushes come late, and in any order.
 
 use crate::dice;
+use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::{Answer, MetaApi, MutationContext, NameCache};
+use holdfast_meta::requests::clock::ClusterClock;
+use holdfast_meta::{Answer, Deadline, Leasing, MetaApi, MutationContext, NameCache, Notice, Reply, WorkingAhead};
 use holdfast_notes::Notes;
 use holdfast_proto::pb::push::Event;
-use holdfast_proto::{Ask, Op, pb, session_key};
+use holdfast_proto::{Op, pb, session_key};
 use holdfast_rules::apply::{self, Verdict};
 use holdfast_rules::store::lock_record::FileLocks;
 use holdfast_rules::store::mem_store::MemStore;
 use holdfast_rules::store::{KvCommit, read};
 use parking_lot::Mutex;
-use prost::Message;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
@@ -63,7 +64,7 @@ impl Cluster {
     fn set_up<O: Op>(&mut self, op: O) -> O::Reply {
         let mutation = pb::Mutation { op: Some(op.into_wire()), creds: Some(Default::default()), ..Default::default() };
         let verdict = self.apply(mutation);
-        self.answer(verdict).expect("the set-up works").reply
+        self.answer(verdict).and_then(Answer::decode).expect("the set-up works").reply
     }
 
     fn apply(&mut self, mutation: pb::Mutation) -> Verdict {
@@ -87,11 +88,9 @@ impl Cluster {
         verdict
     }
 
-    fn answer<R: Message + Default>(&self, verdict: Verdict) -> Result<Answer<R>, ClientError> {
+    fn answer(&self, verdict: Verdict) -> Result<Answer<Reply>, ClientError> {
         match verdict {
-            Verdict::Reply(bytes) => {
-                Ok(Answer { reply: R::decode(bytes).expect("decodes"), log_index: self.log_index })
-            }
+            Verdict::Reply(bytes) => Ok(Answer::encoded(bytes, self.log_index)),
             Verdict::Refused(errno) => Err(errno.into()),
             Verdict::Failed(code) => panic!("the cluster fails with {code:?}"),
         }
@@ -193,11 +192,7 @@ impl Session {
         }
     }
 
-    pub fn mutate_now<R: Message + Default>(
-        &self,
-        creds: &pb::Creds,
-        op: pb::mutation::Op,
-    ) -> Result<Answer<R>, ClientError> {
+    pub fn mutate_now(&self, creds: &pb::Creds, op: pb::mutation::Op) -> Result<Answer<Reply>, ClientError> {
         self.client(|client| client.seq += 1);
         let seq = self.client(|client| client.seq);
         let mutation = pb::Mutation { seq, creds: Some(creds.clone()), op: Some(op), ..self.blank.clone() };
@@ -205,10 +200,9 @@ impl Session {
         self.cluster.lock().answer(verdict)
     }
 
-    pub fn query_now<Q: Ask>(&self, creds: &pb::Creds, ask: Q) -> Result<Answer<Q::Reply>, ClientError> {
+    pub fn query_now(&self, creds: &pb::Creds, ask: pb::query::Ask) -> Result<Answer<Reply>, ClientError> {
         let pb::Mutation { session, key, .. } = self.blank.clone();
-        let query =
-            pb::Query { session, key, creds: Some(creds.clone()), ask: Some(ask.into_wire()), ..Default::default() };
+        let query = pb::Query { session, key, creds: Some(creds.clone()), ask: Some(ask), ..Default::default() };
         let verdict = self.cluster.lock().store.view(|view| holdfast_rules::query::answer(view, &query));
         self.cluster.lock().answer(verdict.expect("answers"))
     }
@@ -239,16 +233,17 @@ impl Session {
     }
 }
 
+#[async_trait]
 impl MetaApi for Session {
-    async fn mutate_in<O: Op>(
+    async fn send_mutation(
         &self,
-        _cx: MutationContext<'_>,
+        _: MutationContext<'_>,
         creds: &pb::Creds,
-        op: O,
-    ) -> Result<Answer<O::Reply>, ClientError> {
+        op: pb::mutation::Op,
+        _: Deadline,
+    ) -> Result<Answer<Reply>, ClientError> {
         self.mutations_count.fetch_add(1, Relaxed);
         self.travel(self.pace).await;
-        let op = op.into_wire();
         if let pb::mutation::Op::CommitWrite(commit) = &op {
             let slices: Vec<_> = commit.slices.iter().map(|slice| (slice.chunk_offset, slice.len)).collect();
             let pb::CommitWriteOp { appended_at, late, spared, .. } = commit;
@@ -260,34 +255,99 @@ impl MetaApi for Session {
         answer
     }
 
-    async fn query<Q: Ask>(&self, creds: &pb::Creds, ask: Q) -> Result<Answer<Q::Reply>, ClientError> {
+    async fn send_query(&self, creds: &pb::Creds, ask: pb::query::Ask) -> Result<Answer<Reply>, ClientError> {
         self.travel(Pace::Usual).await;
         let answer = self.query_now(creds, ask);
         self.travel(Pace::Usual).await;
         answer
     }
 
+    fn notify(&self, _: Notice) -> bool {
+        false
+    }
+
+    fn take_pushes(&self) -> Option<mpsc::UnboundedReceiver<pb::Push>> {
+        self.pushes.lock().take()
+    }
+
+    async fn overdue(&self) -> ClientError {
+        std::future::pending().await
+    }
+
     async fn outcomes_known(&self) -> Result<(), ClientError> {
         Ok(())
+    }
+
+    fn longest_wait(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    fn trouble(&self) -> String {
+        String::new()
+    }
+
+    fn has_stopped(&self) -> bool {
+        false
+    }
+
+    fn is_frozen(&self) -> bool {
+        false
     }
 
     fn session(&self) -> u64 {
         self.blank.session
     }
 
+    fn level(&self) -> u32 {
+        holdfast_proto::version::levels().newest
+    }
+
+    fn time_at(&self, moment: std::time::Instant) -> pb::TimeSpec {
+        ClusterClock::default().at(moment)
+    }
+
     fn notes(&self) -> Notes {
         self.notes.clone()
     }
 
+    fn leasing(&self) -> Option<&dyn Leasing> {
+        Some(self)
+    }
+
+    fn working_ahead(&self) -> Option<&dyn WorkingAhead> {
+        None
+    }
+}
+
+/// One lease covers all, and no answer is cached.
+impl Leasing for Session {
     fn has_lease(&self, _: u64) -> bool {
         self.client(|client| client.leased_from <= Instant::now())
     }
 
-    fn set_name_cache(&self, cache: Box<dyn NameCache>) {
-        self.client(|client| client.cache = Some(cache));
+    fn covers(&self, file: &pb::Attr) -> bool {
+        self.has_lease(file.parent)
     }
 
-    fn take_pushes(&self) -> Option<mpsc::UnboundedReceiver<pb::Push>> {
-        self.pushes.lock().take()
+    fn directory_of(&self, file: &pb::Attr) -> u64 {
+        file.parent
+    }
+
+    fn leased_attr(&self, _: u64, _: &Bytes) -> Option<pb::Attr> {
+        None
+    }
+
+    fn leased_dir(&self, _: u64) -> Option<pb::Attr> {
+        None
+    }
+
+    fn attr_for_path(&self, _: u64, _: Option<&Bytes>) -> Option<pb::Attr> {
+        None
+    }
+
+    fn forget_slices(&self, _: u64) {}
+
+    fn set_name_cache(&self, cache: Box<dyn NameCache>) {
+        self.client(|client| client.cache = Some(cache));
     }
 }

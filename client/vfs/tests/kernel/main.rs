@@ -31,7 +31,7 @@ use cluster::{Cluster, Pace, Session};
 use dice::{below, one_in, pick};
 use futures::future::LocalBoxFuture;
 use holdfast_common::HasIno;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::{Meta, own_creds};
 use holdfast_notes::{Found, Notes};
 use holdfast_proto::{ROOT_INO, pb};
 use inode::{Inode, Linux};
@@ -72,7 +72,7 @@ async fn start_machines_with(count: usize, kernels: &[Linux], paces: &[Pace]) ->
     let (inline_max, store) = (pick(&[0, 4096]), Arc::new(Uplink::quick(Arc::default())));
     let cluster = Cluster::start(inline_max);
     let create = pb::CreateOp { parent: ROOT_INO, name: NAME, mode: 0o644, ..Default::default() };
-    let created = Session::open(&cluster).mutate(&own_creds(), create).await.expect("creates");
+    let created = Meta::from(Session::open(&cluster)).mutate(&own_creds(), create).await.expect("creates");
     let ino = created.reply.attr.expect("has attributes").ino();
     let start = |machine| {
         let meta = Session::open_with(&cluster, pick(paces), Notes::create().expect("shared memory"));

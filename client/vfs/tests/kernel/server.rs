@@ -11,11 +11,12 @@ use futures::future::BoxFuture;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Data, DataConfig};
-use holdfast_meta::{MetaApi, NameCache};
+use holdfast_meta::{Leasing, MetaApi, NameCache};
 use holdfast_notes::{Found, Note, Notes, kinds};
 use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::{Caller, Fh, RequestState, Vfs, VfsOptions, WriteMode, pushes};
 pub use holdfast_vfs::{Route, Transfer};
+use parking_lot::Mutex;
 use std::fmt::{self, Debug};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
@@ -81,7 +82,9 @@ pub struct Setup {
 
 pub struct Server {
     /// None during a hand-over.
-    current: watch::Sender<Option<Arc<Vfs<Session>>>>,
+    current: watch::Sender<Option<Arc<Vfs>>>,
+    /// That of the last server that has started.
+    session: Mutex<Weak<Session>>,
     setup: Setup,
     requests_count: AtomicU64,
     pub ino: Ino,
@@ -93,30 +96,38 @@ pub fn copy_notes<T: Note>(found: &Found, notes: &Notes) {
 
 impl Server {
     pub fn new(setup: Setup, ino: Ino) -> Server {
-        Server { current: watch::Sender::new(None), setup, requests_count: AtomicU64::new(0), ino }
+        Server {
+            current: watch::Sender::new(None),
+            session: Mutex::default(),
+            setup,
+            requests_count: AtomicU64::new(0),
+            ino,
+        }
     }
 
     /// `found` and `parcel`: what the last server has left.
     pub fn start(&self, inode: &Arc<Inode>, meta: Arc<Session>, found: &Found, parcel: Option<&Found>) {
         let Setup { store, inline_max, leases } = self.setup.clone();
-        let data = Data::new(meta.clone(), store.blocks(), DataConfig { inline_max, ..DataConfig::default() });
+        let data = Data::new(meta.clone().into(), store.blocks(), DataConfig { inline_max, ..DataConfig::default() });
         let mut options = VfsOptions::default();
         options.leases = leases;
-        let vfs = Vfs::new(meta.clone(), data, options);
+        let vfs = Vfs::new(meta.clone().into(), data, options);
         let resumed = parcel.is_some().then(|| vfs.resume(found, parcel));
         vfs.set_kernel_cache(Box::new(Notifier::new(inode, &meta)));
         meta.set_name_cache(Box::new(Recalls(Arc::downgrade(&vfs))));
         resumed.into_iter().for_each(|resumed| vfs.go_on(resumed));
         tokio::spawn(pushes::run(vfs.clone()));
         tokio::spawn(vfs.follow_open_files());
+        *self.session.lock() = Arc::downgrade(&meta);
         self.current.send_replace(Some(vfs));
     }
 
     /// The next server gets a copy of the notes, because the tasks of the old one cannot be killed.
     pub async fn hand_over(&self, inode: &Arc<Inode>) {
         let old = self.current.borrow().clone().expect("one hand-over at a time");
+        let session = self.session.lock().upgrade().expect("its server has it");
         // The model's sessions do not recognise a repeated mutation.
-        while old.meta().is_mutating() {
+        while session.is_mutating() {
             dice::sleep(2).await;
         }
         dice::trace(format_args!("{}x   hand-over", inode.machine));
@@ -125,7 +136,7 @@ impl Server {
         parcel.leave().expect("shared memory");
         let found = old.notes().read().expect("sound notes");
         let parcel = old.notes().read_parcel(&found).expect("a sound parcel");
-        let meta = old.meta().replace();
+        let meta = session.replace();
         self.current.send_replace(None);
         tokio::time::sleep(RESTART).await;
         let notes = meta.notes();
@@ -144,7 +155,7 @@ impl Server {
         &self,
         thread: Thread,
         what: impl Debug,
-        work: impl Fn(Arc<Vfs<Session>>, Arc<RequestState>) -> F,
+        work: impl Fn(Arc<Vfs>, Arc<RequestState>) -> F,
     ) -> T {
         dice::trace(format_args!("{}   sends {what:?}", thread.number));
         dice::pause().await;
@@ -208,7 +219,7 @@ impl Server {
 }
 
 #[derive(Clone)]
-pub struct Recalls(pub Weak<Vfs<Session>>);
+pub struct Recalls(pub Weak<Vfs>);
 
 impl Debug for Recalls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

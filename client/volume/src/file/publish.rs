@@ -47,7 +47,7 @@ impl Volume {
 
     async fn unnamed_in(&self, dir: Ino) -> Result<File> {
         let ((vfs, caller), mode) = (self.parts()?, AskedMode { mode: 0o666, umask: self.umask() });
-        let (attr, opened) = vfs.tmpfile(RequestContext::NONE, caller, dir, mode, libc::O_RDWR).await?;
+        let (attr, opened) = vfs.tmpfile(RequestContext::NONE, caller.into(), dir, mode, libc::O_RDWR).await?;
         let file = File::new(self, attr.ino(), opened.fh, Access::of_flags(libc::O_RDWR));
         file.open.is_unnamed.store(true, SeqCst);
         Ok(file)

@@ -3,8 +3,8 @@
 use super::{Layers, Parts, Setup, Source, connect};
 use crate::error::Error;
 use holdfast_common::Ino;
-use holdfast_meta::MetaApi;
 use holdfast_meta::requests::session::Opener;
+use holdfast_meta::{MetaApi, WorkingAhead};
 use holdfast_notes::{Flaw, Found, Parcel, kinds};
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::pb;

@@ -29,7 +29,7 @@ const PROMPT_INTERVAL_MAX_S: u64 = 3;
 
 const WHO_CAN: &str = "An administrator can run undo on a machine with an administrator's certificate";
 
-pub(super) type Opener = fn(Setup) -> BoxFuture<'static, Result<PastState<MetaClient>, Error>>;
+pub(super) type Opener = fn(Setup) -> BoxFuture<'static, Result<PastState, Error>>;
 
 pub(super) struct VolumeHistory {
     /// Of the live volume.
@@ -116,7 +116,7 @@ impl VolumeHistory {
         }
     }
 
-    async fn open_at(&self, at: i64, is_root: bool) -> Result<PastState<MetaClient>, Refusal> {
+    async fn open_at(&self, at: i64, is_root: bool) -> Result<PastState, Refusal> {
         let hide = |error: &dyn std::error::Error| {
             tracing::warn!(%error, "cannot read the backups for `holdfast undo`");
             let plain = "the mount cannot read the backups. Root is told why, and the mount's log says it too";
@@ -149,8 +149,8 @@ impl VolumeHistory {
     }
 }
 
-impl History<MetaClient> for VolumeHistory {
-    fn open(&self, at: i64, is_root: bool) -> BoxFuture<'_, Result<PastState<MetaClient>, Refusal>> {
+impl History for VolumeHistory {
+    fn open(&self, at: i64, is_root: bool) -> BoxFuture<'_, Result<PastState, Refusal>> {
         Box::pin(self.open_at(at, is_root))
     }
 

@@ -63,7 +63,7 @@ impl Limits {
     }
 
     /// Never returns.
-    pub(super) async fn follow(self: Arc<Self>, vfs: Arc<Vfs<MetaClient>>) {
+    pub(super) async fn follow(self: Arc<Self>, vfs: Arc<Vfs>) {
         let mut news = vfs.subscribe_to_settings();
         loop {
             // The leader tells of new settings, but a message may get lost with its stream.

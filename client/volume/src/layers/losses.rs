@@ -5,7 +5,7 @@ use futures::future::join_all;
 use holdfast_blocks::staging::disk::DiskStage;
 use holdfast_common::error::ClientError;
 use holdfast_common::loss_queue::LossQueue;
-use holdfast_meta::{MetaApi, MetaClient, own_creds};
+use holdfast_meta::{Meta, own_creds};
 use holdfast_proto::features::Feature;
 use holdfast_vfs::Vfs;
 use std::sync::Arc;
@@ -15,14 +15,14 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// An unmount does not wait for a cluster that is away.
 const LAST_ATTEMPT_MAX: Duration = Duration::from_secs(2);
 
-fn queues<'a>(vfs: &'a Vfs<MetaClient>, stage: Option<&'a DiskStage>) -> Vec<&'a LossQueue> {
+fn queues<'a>(vfs: &'a Vfs, stage: Option<&'a DiskStage>) -> Vec<&'a LossQueue> {
     let mut queues = vec![vfs.data().losses().loss_queue()];
     queues.extend(stage.map(|stage| &stage.loss_queue));
     queues
 }
 
 /// Never returns.
-pub async fn report(vfs: Arc<Vfs<MetaClient>>, stage: Option<Arc<DiskStage>>) {
+pub async fn report(vfs: Arc<Vfs>, stage: Option<Arc<DiskStage>>) {
     let mut followers = Vec::new();
     for queue in queues(&vfs, stage.as_deref()) {
         followers.push(follow(vfs.meta(), queue));
@@ -31,7 +31,7 @@ pub async fn report(vfs: Arc<Vfs<MetaClient>>, stage: Option<Arc<DiskStage>>) {
 }
 
 /// Call it when the task of `report` has ended, before the session does.
-pub async fn report_last(vfs: &Vfs<MetaClient>, stage: Option<&DiskStage>) {
+pub async fn report_last(vfs: &Vfs, stage: Option<&DiskStage>) {
     vfs.hear_losses();
     for queue in queues(vfs, stage) {
         if tokio::time::timeout(LAST_ATTEMPT_MAX, send(vfs.meta(), queue)).await != Ok(true) {
@@ -41,7 +41,7 @@ pub async fn report_last(vfs: &Vfs<MetaClient>, stage: Option<&DiskStage>) {
     }
 }
 
-async fn follow(meta: &MetaClient, queue: &LossQueue) {
+async fn follow(meta: &Meta, queue: &LossQueue) {
     loop {
         while !send(meta, queue).await {
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -51,7 +51,7 @@ async fn follow(meta: &MetaClient, queue: &LossQueue) {
 }
 
 /// Empties the queue. False: some losses are left for another attempt.
-async fn send(meta: &MetaClient, queue: &LossQueue) -> bool {
+async fn send(meta: &Meta, queue: &LossQueue) -> bool {
     while let Some(report) = queue.next_report(|moment| meta.time_at(moment)) {
         if !Feature::Losses.is_at(meta.level()) {
             return false;

@@ -1,6 +1,7 @@
 //! The layers of an open volume: session, key, rates, stores, caches and tasks. This is the only place that puts them
 //! together and takes them apart.
 
+use holdfast_meta::{MetaApi, MetaClient};
 pub mod claims;
 pub mod derived_key;
 mod disks;
@@ -39,7 +40,6 @@ use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::Data;
 use holdfast_meta::config::CALL_DEADLINE;
-use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_notes::kinds;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::moments::PastState;
@@ -60,7 +60,7 @@ const RELEASE_DEADLINE: Duration = Duration::from_secs(10);
 /// Dropping it ends its tasks, and saves nothing.
 pub struct Layers {
     pub meta: Arc<MetaClient>,
-    pub vfs: Arc<Vfs<MetaClient>>,
+    pub vfs: Arc<Vfs>,
     pub settings: pb::VolumeSettings,
     /// Says below which directory this client may work, and whether it may write.
     pub session: pb::OpenSessionReply,
@@ -116,13 +116,13 @@ impl Layers {
     }
 
     /// A past state beside a live volume.
-    fn open_past(setup: Setup) -> BoxFuture<'static, Result<PastState<MetaClient>, Error>> {
+    fn open_past(setup: Setup) -> BoxFuture<'static, Result<PastState, Error>> {
         Box::pin(async move {
             let download_limit = setup.download_limit;
             let layers = Layers::open(setup).await?;
             layers.limits.apply(None, download_limit);
             Ok(PastState {
-                meta: layers.meta.clone(),
+                meta: layers.meta.clone().into(),
                 data: layers.vfs.data().clone(),
                 time: layers.past().map_or(0, |past| past.time),
                 gap: layers.past().and_then(|past| past.unsaved).map(|unsaved| unsaved.refusal()),
@@ -164,11 +164,15 @@ impl Layers {
                 tasks.spawn(derived_key::offer(self.meta.clone(), self.settings.clone(), cipher).boxed());
             }
             tasks.spawn(self.vfs.follow_open_files().boxed());
-            tasks.spawn(unsaved::report(self.vfs.clone(), self.stores.blocks.disk_stage.clone()).boxed());
+            tasks.spawn(
+                unsaved::report(self.vfs.clone(), self.meta.clone(), self.stores.blocks.disk_stage.clone()).boxed(),
+            );
             tasks.spawn(losses::report(self.vfs.clone(), self.stores.blocks.disk_stage.clone()).boxed());
             tasks.spawn(self.vfs.send_atimes_forever().boxed());
             if self.meta.token().is_some() && !self.vfs.options().read_only {
-                tasks.spawn(token::save_before_expiry(self.vfs.clone(), self.settings.name.clone()).boxed());
+                tasks.spawn(
+                    token::save_before_expiry(self.vfs.clone(), self.meta.clone(), self.settings.name.clone()).boxed(),
+                );
             }
         }
     }
@@ -328,7 +332,7 @@ impl Parts {
             }
             stores.blocks.join(Arc::new(holdfast_group::Reader::new(meta.clone(), &settings, group)));
         }
-        let data = Data::new(meta.clone(), stores.blocks.clone(), data);
+        let data = Data::new(meta.clone().into(), stores.blocks.clone(), data);
         data.slice_ids().randomize();
         owner::Guard::new(meta.clone(), &settings, stores.blocks.bucket.objects().clone()).protect(&data);
         let below = |root| {
@@ -336,7 +340,7 @@ impl Parts {
             options.root = root;
             options.read_only = read_only;
             options.jobs = jobs;
-            Vfs::new(meta.clone(), data.clone(), options)
+            Vfs::new(meta.clone().into(), data.clone(), options)
         };
         let root = match (root, &setup.subdir) {
             (None, Some(path)) => {
@@ -374,7 +378,7 @@ async fn end_session(meta: &MetaClient) {
 
 /// The inode of a directory of the volume. A client with a grant for one directory names it from there on, or else from
 /// the volume's root, as before it had the grant.
-async fn find_subdir(vfs: &Vfs<impl MetaApi>, granted: &str, subdir: &str) -> Result<Ino, Error> {
+async fn find_subdir(vfs: &Vfs, granted: &str, subdir: &str) -> Result<Ino, Error> {
     let (names, above) = (path::names(subdir), path::names(granted));
     let find = |names| vfs.find_dir(Caller::ROOT, vfs.root(), names, Follow::None);
     let found = match (find(&names).await, names.strip_prefix(&above[..])) {

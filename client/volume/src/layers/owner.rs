@@ -205,7 +205,7 @@ impl Guard {
     }
 
     /// Puts the guard before the deletions of a mount.
-    pub(super) fn protect(self, data: &Data<MetaClient>) {
+    pub(super) fn protect(self, data: &Data) {
         let guard = Arc::new(self);
         let pins = Arc::new(Pins::default());
         data.guard_deletions(Box::new(move || {

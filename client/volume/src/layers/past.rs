@@ -15,7 +15,7 @@ use holdfast_blocks::replica::{named, settings_in};
 use holdfast_common::error::ClientError;
 use holdfast_meta::client::Frozen;
 use holdfast_meta::config::{self, MetaConfig};
-use holdfast_meta::{MetaApi, MetaClient, own_creds};
+use holdfast_meta::{MetaClient, own_creds};
 use holdfast_notes::Notes;
 use holdfast_proto::{ROOT_INO, pb};
 use prost::Message;

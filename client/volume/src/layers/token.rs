@@ -47,12 +47,12 @@ fn time_left(token: &pb::Token, now: i64) -> (i64, i64) {
 }
 
 /// Shortly before the token expires, refuses new work and saves all data. An extension allows work again.
-pub async fn save_before_expiry(vfs: Arc<Vfs<MetaClient>>, volume: String) {
+pub async fn save_before_expiry(vfs: Arc<Vfs>, meta: Arc<MetaClient>, volume: String) {
     let mut token = None;
-    while vfs.meta().dead_end().is_none() {
+    while meta.dead_end().is_none() {
         let ask = pb::VolumeQuery { name: volume.clone(), without_sessions: true };
-        token = vfs.meta().query_unbound(ask).await.ok().and_then(|answer| answer.reply.token).or(token);
-        let now = vfs.meta().time_at(Instant::now()).sec;
+        token = meta.query_unbound(ask).await.ok().and_then(|answer| answer.reply.token).or(token);
+        let now = meta.time_at(Instant::now()).sec;
         let (left_s, margin_s) = token.as_ref().map_or((ASK_EVERY_S, 0), |token| time_left(token, now));
         let closing = match left_s {
             1.. => Closing::No,
@@ -62,7 +62,7 @@ pub async fn save_before_expiry(vfs: Arc<Vfs<MetaClient>>, volume: String) {
         let is_closing = closing != Closing::No;
         let was_closing = vfs.set_closing(closing) != Closing::No;
         if is_closing != was_closing {
-            vfs.meta().pause_writeback(is_closing);
+            meta.pause_writeback(is_closing);
             match is_closing {
                 true => tracing::warn!("the token expires in a few seconds: saving all data, and refusing writes"),
                 false => tracing::info!("the token was extended: taking writes again"),

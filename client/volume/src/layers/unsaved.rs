@@ -7,7 +7,7 @@ use crate::error::Unsaved;
 use holdfast_blocks::staging::disk::DiskStage;
 use holdfast_common::error::ClientError;
 use holdfast_common::wait::Awaited;
-use holdfast_meta::{MetaApi, MetaClient};
+use holdfast_meta::{MetaClient, WorkingAhead};
 use holdfast_proto::pb;
 use holdfast_vfs::Vfs;
 use std::sync::Arc;
@@ -21,18 +21,18 @@ const POLL: Duration = Duration::from_millis(50);
 pub const SEND_DEADLINE: Duration = Duration::from_secs(240);
 
 /// Never returns. The report also names the fenced programs, and the log names the waits.
-pub async fn report(vfs: Arc<Vfs<MetaClient>>, stage: Option<Arc<DiskStage>>) {
+pub async fn report(vfs: Arc<Vfs>, meta: Arc<MetaClient>, stage: Option<Arc<DiskStage>>) {
     let mut log = WaitLog::default();
     loop {
         let waits = vfs.waits();
         log.note(&waits);
-        let mut told = pb::Unsaved { fenced: vfs.fenced_programs(), ..unsaved(vfs.meta(), stage.as_deref()) };
+        let mut told = pb::Unsaved { fenced: vfs.fenced_programs(), ..unsaved(&meta, stage.as_deref()) };
         if let Some(wait) = waits.iter().find(|wait| wait.on == Awaited::Store) {
             // Each of these files has a commit that waits for its uploads.
             told.operations += vfs.data().unsaved_files().len() as u64;
             told.age_ms = told.age_ms.max(wait.time.as_millis() as u64);
         }
-        vfs.meta().tell_unsaved(told);
+        meta.tell_unsaved(told);
         tokio::time::sleep(REPORTS_EVERY).await;
     }
 }

@@ -148,7 +148,9 @@ impl UpkeepService {
 fn refusal(errno: FsErrno) -> String {
     match errno {
         FsErrno::Exist => "there is another volume of that name".to_owned(),
-        FsErrno::Busy => "the volume is in use: unmount it first; `holdfast status` names who has it".to_owned(),
+        FsErrno::Busy => "the volume is in use by a mount, a command or upkeep: `holdfast status` names it; end that \
+                          first"
+            .to_owned(),
         FsErrno::Stale => "the volume was moved or replaced during this backup: make a new one".to_owned(),
         FsErrno::Inval => {
             "no volume can have these settings or records, or another restoration is under way".to_owned()

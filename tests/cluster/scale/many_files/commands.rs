@@ -1,7 +1,6 @@
 //! Commands that read a whole volume sort on the disk, and give the same results as in memory.
 
 use super::{MEMORY_MIB, cluster};
-use holdfast_meta::MetaApi;
 use holdfast_proto::{ROOT_INO, pb};
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::crowd;

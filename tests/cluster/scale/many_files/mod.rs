@@ -3,7 +3,6 @@
 
 mod commands;
 
-use holdfast_meta::MetaApi;
 use holdfast_proto::pb::{self, admin_client::AdminClient};
 use holdfast_tests::cluster::{Cluster, Shape};
 use holdfast_tests::crowd::{self, varied::Tree};

@@ -2,7 +2,6 @@
 
 use super::hostile::{Intruder, wait};
 use super::{Issued, Scene, USER, WRITES};
-use holdfast_meta::MetaApi;
 use holdfast_meta::token::Token;
 use holdfast_proto::{FsErrno, pb, xattr};
 use holdfast_tests::mount::Mount;

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use futures::channel::mpsc;
 use futures::future::{LocalBoxFuture, join_all, pending};
 use futures::{FutureExt, StreamExt, stream};
-use holdfast_meta::MetaApi;
 use holdfast_meta::transport::codec::OutFrame;
 use holdfast_meta::transport::{channel, proxy};
 use holdfast_proto::version;

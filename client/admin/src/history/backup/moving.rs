@@ -8,6 +8,7 @@ use crate::volume::objects::listing::with_short_deadline;
 use crate::volume::objects::marker::Markers;
 use holdfast_backups::store::FOLLOWED;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::counted::counted;
 use holdfast_meta::MetaClient;
 use holdfast_proto::pb;
 use std::collections::BTreeMap;
@@ -74,8 +75,10 @@ pub(crate) async fn bring_along(
         count += 1;
     }
     if count > 0 {
-        operator
-            .remark(&format!("note: the new bucket has {count} backups in {place}; `holdfast fsck` checks their data"));
+        operator.remark(&format!(
+            "note: the new bucket has {} in {place}; `holdfast fsck` checks their data",
+            counted(count, "backup", "backups")
+        ));
     }
     Ok(())
 }

@@ -23,7 +23,7 @@ use holdfast_blocks::keys::{BlockName, slice_blocks};
 use holdfast_blocks::object::{ObjectError, rates::Rate};
 use holdfast_blocks::{BlockError, Bucket, Flaw};
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::own_creds;
 use holdfast_proto::checks::PARTS;
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::{pb, slice_id};

@@ -14,7 +14,8 @@ use crate::volume::storage::read_rules;
 use crate::volume::waiting;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_daemon::counted::counted;
+use holdfast_meta::own_creds;
 use holdfast_proto::{FsErrno, ROOT_INO, pb};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -170,14 +171,19 @@ async fn find_paths(volume: &Inspection<'_>, report: &mut Report) -> Result<(), 
 /// Names no file: every client of the volume, and the status dashboard, can read it.
 pub(crate) fn object_finding(report: &Report, backups: &DamagedBackups, command: &str) -> Finding {
     let count = report.damages.len() as u64 + report.untold.objects;
-    let of_files = (count > 0)
-        .then(|| format!("{count} objects are missing, damaged or archived: `holdfast {command}` names the files"));
+    let of_files = (count > 0).then(|| {
+        format!(
+            "{} missing, damaged or archived: `holdfast {command}` names the files",
+            counted(count, "object is", "objects are")
+        )
+    });
     of_files.into_iter().chain(history::finding(backups, command)).reduce(|all, one| all + "; " + &one)
 }
 
 pub(crate) fn finding(volume: &Inspection<'_>, report: &Report, backups: &DamagedBackups, command: &str) -> Finding {
     let count = report.left_count;
-    let metadata = (count > 0).then(|| format!("the metadata has {count} problems: run `holdfast fsck`"));
+    let metadata =
+        (count > 0).then(|| format!("the metadata has {}: run `holdfast fsck`", counted(count, "problem", "problems")));
     [record::of_bucket(volume), metadata, object_finding(report, backups, command)]
         .into_iter()
         .flatten()

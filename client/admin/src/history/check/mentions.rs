@@ -4,7 +4,7 @@
 use crate::spill::{Sorted, Spill};
 use crate::volume::inspection::Inspection;
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::own_creds;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;
 use holdfast_proto::pb;
 

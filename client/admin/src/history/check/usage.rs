@@ -46,7 +46,7 @@ impl BucketSize {
 /// # Errors
 /// The cluster or the store does not answer, or the caller is no administrator.
 pub async fn measure(volume: &Inspection<'_>, count: u32, lists_bucket: bool) -> Result<Usage, ClientError> {
-    require(&*volume.meta, Feature::UsageReports, "`holdfast usage`")?;
+    require(&volume.meta, Feature::UsageReports, "`holdfast usage`")?;
     let stage = volume.operator.stage("reading the metadata", None);
     let report = volume.upkeep.usage(count).await?;
     drop(stage);

@@ -7,7 +7,7 @@ use crate::volume::tree::Tree;
 use holdfast_blocks::keys::{BlockName, slice_blocks};
 use holdfast_blocks::{BlockError, Bucket, Flaw};
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, MetaClient, own_creds};
+use holdfast_meta::{MetaClient, own_creds};
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::{FsErrno, pb};
 use std::collections::BTreeMap;

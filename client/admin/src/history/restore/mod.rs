@@ -29,6 +29,7 @@ use holdfast_backups::store::{Backup, Backups, Stored, load_keys, locate};
 use holdfast_backups::survey::{Survey, warn_of_lost_state};
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::counted::{counted, files_and_directories};
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::check_admin;
 use holdfast_meta::config::MetaConfig;
@@ -361,10 +362,11 @@ async fn report(
     let problems = waiting::check(&upkeep, operator).await?.count;
     let files = there.used_inodes;
     let is = if reservation.is_empty() { "is back" } else { "has its metadata back" };
-    let content = format!("with {files} files and directories{reservation}");
+    let content = format!("with {}{reservation}", files_and_directories(files));
     operator.tell(&format!("volume \"{name}\" {is} as it was at {state}, {content}"));
     if problems > 0 {
-        let advice = format!("the restored volume has {problems} problems: see `holdfast fsck {name}`");
+        let advice =
+            format!("the restored volume has {}: see `holdfast fsck {name}`", counted(problems, "problem", "problems"));
         return Err(ClientError::Failed(advice));
     }
     failure.filter(|_| !incomplete).map_or(Ok(()), Err)

@@ -3,6 +3,7 @@
 
 use super::{End, POLL, Runner, before};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::counted::counted;
 use holdfast_proto::{pb, role_keys};
 use holdfast_vfs::Jobs;
 use holdfast_volume::Volume;
@@ -73,7 +74,11 @@ impl Runner<'_> {
         let mut failed = 0;
         for settings in volumes.iter().filter(|settings| role_keys::limits_writers(settings)) {
             match Box::pin(self.reclaim(settings, end)).await {
-                Ok(count) => self.operator.tell(&format!("{}: deletions: done, {count} slices", settings.name)),
+                Ok(count) => self.operator.tell(&format!(
+                    "{}: deletions: done, {}",
+                    settings.name,
+                    counted(count, "slice", "slices")
+                )),
                 Err(error) => {
                     self.report(settings, &error);
                     failed += 1;

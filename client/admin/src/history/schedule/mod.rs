@@ -18,6 +18,7 @@ use futures::FutureExt;
 use futures::future::{LocalBoxFuture, Shared};
 use holdfast_blocks::object::rates::Rate;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::counted::counted;
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::check_admin;
 use holdfast_meta::checks::lease;
@@ -113,7 +114,10 @@ impl<'a> Runner<'a> {
         match failed {
             0 => Ok(()),
             _ if end.peek().is_some() => Err(ClientError::Failed("interrupted".to_owned())),
-            _ => Err(ClientError::Failed(format!("{failed} backups or checks have failed, or have found problems"))),
+            _ => Err(ClientError::Failed(format!(
+                "{} found problems",
+                counted(failed, "backup or check has failed, or has", "backups or checks have failed, or have")
+            ))),
         }
     }
 

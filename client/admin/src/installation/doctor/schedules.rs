@@ -50,7 +50,7 @@ pub(super) async fn dropped(config: &MetaConfig, volume: &pb::VolumeSettings, no
 /// Each schedule with the name of its newest snapshot.
 async fn newest_by_label(tree: &Tree) -> Result<Vec<(Label, String)>, ClientError> {
     let dir = tree.find(DIRECTORY).await?;
-    let mut search = Search::new(tree.meta.clone(), (*own_creds()).clone(), dir, ListingDetail::Names);
+    let mut search = Search::new(tree.meta.clone().into(), (*own_creds()).clone(), dir, ListingDetail::Names);
     let mut newest = BTreeMap::<String, (Label, String)>::new();
     while let Some(pages) = search.next().await? {
         for entry in pages.iter().flat_map(|page| &page.entries) {

@@ -6,6 +6,7 @@ use super::{Attach, Layout, Services, Units, Work, bucket, mount_options, proxy,
 use crate::lifecycle::destroy::{Destroyed, Destruction, volume_exists};
 use crate::{Operator, boxed};
 use holdfast_common::error::{ClientError, Context};
+use holdfast_daemon::counted::counted;
 use holdfast_meta::MetaClient;
 use holdfast_meta::config::host;
 use rustix::fs::{IFlags, Mode, OFlags, ioctl_getflags, ioctl_setflags};
@@ -108,7 +109,10 @@ pub fn destroy<'a>(
             ));
         }
         let destruction = Destruction::plan(config, name, None, false).await?;
-        let question = format!("delete volume {name} for good, with {} files and its backups?", destruction.files);
+        let question = format!(
+            "delete volume {name} for good, with {} and its backups?",
+            counted(destruction.files, "file", "files")
+        );
         if !is_confirmed && !operator.confirm(&question)? {
             return refuse("nothing was changed".to_owned());
         }

@@ -5,7 +5,7 @@ use super::{Init, Layout, refuse};
 use crate::volume::tree::Tree;
 use holdfast_blocks::codec::formats::is_encrypted;
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::own_creds;
 use holdfast_proto::{ROOT_INO, pb};
 
 fn differs(name: &str, flag: &str, actual: &str, remedy: &str) -> Result<(), ClientError> {

@@ -9,7 +9,6 @@ use holdfast_blocks::object::export::{Content, Fingerprint, Fingerprinter, Mark,
 use holdfast_blocks::object::permissions::Permissions;
 use holdfast_common::HasIno;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::{Access, Caller, Fh, RequestContext, Seek, Transfer};
 use prost::Message;

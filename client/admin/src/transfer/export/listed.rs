@@ -51,7 +51,7 @@ async fn list(moment: &Moment, dir: u64) -> Result<Names, ClientError> {
     let mut pages = Pages::new(dir, PAGE_BYTES, true);
     let mut names = Names::new();
     while !pages.is_over() && names.len() < DIR_NAMES_MAX {
-        let page = match pages.next(&*moment.volume.layers().meta, &Caller::ROOT.creds()).await {
+        let page = match pages.next(moment.volume.layers().vfs.meta(), &Caller::ROOT.creds()).await {
             Err(ClientError::Refused(_)) => break,
             page => page?,
         };

@@ -5,7 +5,6 @@ use super::moment::{Moment, is_holder, plain_permissions};
 use super::{Request, links};
 use holdfast_blocks::object::permissions::Permissions;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaClient;
 use holdfast_meta::walk::{self, Step};
 use holdfast_proto::pb::{self, FileKind, ListingDetail};
 use holdfast_vfs::Caller;
@@ -30,7 +29,7 @@ pub struct Walk<'a> {
     moment: &'a Moment,
     request: &'a Request,
     objection: Objection<'a>,
-    names: walk::Walk<MetaClient>,
+    names: walk::Walk,
     /// The directory that was entered last has no key so far. Each one above it has that directory's.
     is_bare: bool,
     /// The permissions of the open directories below the top.
@@ -41,12 +40,13 @@ pub struct Walk<'a> {
 
 impl<'a> Walk<'a> {
     pub fn new(moment: &'a Moment, request: &'a Request, objection: Objection<'a>, detail: ListingDetail) -> Walk<'a> {
-        let names = walk::Walk::new(moment.volume.layers().meta.clone(), Caller::ROOT.creds(), moment.top, detail);
+        let names =
+            walk::Walk::new(moment.volume.layers().meta.clone().into(), Caller::ROOT.creds(), moment.top, detail);
         Walk { moment, request, objection, names, is_bare: false, way: Vec::new(), gates: Vec::new() }
     }
 
     pub async fn next(&mut self) -> Result<Option<Entry>, ClientError> {
-        while let Some(step) = self.names.next().await? {
+        while let Some(step) = self.names.next_step().await? {
             let found = match step {
                 Step::Entry(path, entry) => self.entry(path, &entry).await?,
                 // It may be removed alone or with the whole tree. `Moment::confirm` finds out which.

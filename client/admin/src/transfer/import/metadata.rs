@@ -14,7 +14,6 @@ use holdfast_blocks::object::permissions::Permissions;
 use holdfast_blocks::object::source::{Entry, Posix};
 use holdfast_common::HasIno;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use holdfast_proto::import::split_key;
 use holdfast_proto::limits::{IMPORTS_MAX, SYMLINK_BYTES_MAX};

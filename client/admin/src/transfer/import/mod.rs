@@ -27,7 +27,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_blocks::object::permissions::Permissions;
 use holdfast_blocks::object::source::Entry;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
+use holdfast_daemon::counted::counted;
 use holdfast_meta::admin::check_admin;
 use holdfast_meta::config::MetaConfig;
 use holdfast_proto::limits::IMPORTS_MAX;
@@ -156,8 +156,13 @@ async fn run(tree: &Tree, options: &Options, operator: &dyn Operator) -> Result<
     drop(progress);
     if let count @ 1.. = run.restored.get() {
         operator.remark(&format!(
-            "warning: {count} objects are restored from an archive, and their files give EIO when that ends: \
-             `holdfast import --copy` keeps their bytes"
+            "warning: {} EIO when that ends: \
+             `holdfast import --copy` keeps their bytes",
+            counted(
+                count,
+                "object is restored from an archive, and its file gives",
+                "objects are restored from an archive, and their files give"
+            )
         ));
     }
     if options.delete {

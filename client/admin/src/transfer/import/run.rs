@@ -11,6 +11,7 @@ use crate::volume::tree::Tree;
 use bytes::Bytes;
 use holdfast_blocks::object::ObjectError;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::counted::counted;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_meta::MetaApi;
 use holdfast_proto::import::slices_count;
@@ -218,6 +219,9 @@ impl<'a> Run<'a> {
             error => return super::of_directory(&self.options.directory, error),
         };
         let Report { new, changed, .. } = self.report.get();
-        ClientError::Failed(format!("stopped after {} objects: {why}, and run the command again", new + changed))
+        ClientError::Failed(format!(
+            "stopped after {}: {why}, and run the command again",
+            counted(new + changed, "object", "objects")
+        ))
     }
 }

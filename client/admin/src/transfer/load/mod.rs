@@ -33,6 +33,7 @@ use holdfast_blocks::object::Store;
 use holdfast_blocks::{Bucket, Listed};
 use holdfast_common::error::{ClientError, Context};
 use holdfast_common::random;
+use holdfast_daemon::counted::{counted, files_and_directories};
 use holdfast_daemon::task;
 use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
@@ -137,7 +138,7 @@ pub async fn load(
     notes.extend(import::sources::lacking(&there));
     let Dependence { reservation, failure } = dependence::of_new_volume(upkeep.config.clone(), &there, operator).await;
     upkeep.volume = there.settings.unwrap_or_default().id;
-    operator.tell(&format!("volume \"{name}\" has {} files and directories{reservation}", there.used_inodes));
+    operator.tell(&format!("volume \"{name}\" has {}{reservation}", files_and_directories(there.used_inodes)));
     notes.iter().for_each(|note| operator.tell(&format!("note: {note}")));
     operator.remark(NOT_DUMPED);
     if head.settings.is_none() {
@@ -145,7 +146,10 @@ pub async fn load(
     }
     match waiting::check(&upkeep, operator).await?.count {
         0 => failure.filter(|_| !options.incomplete).map_or(Ok(()), Err),
-        problems => Err(ClientError::Failed(format!("it has {problems} problems: see `holdfast fsck {name}`"))),
+        problems => Err(ClientError::Failed(format!(
+            "it has {}: see `holdfast fsck {name}`",
+            counted(problems, "problem", "problems")
+        ))),
     }
 }
 

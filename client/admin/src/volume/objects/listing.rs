@@ -10,6 +10,7 @@ use holdfast_blocks::codec::sums;
 use holdfast_blocks::keys::{BLOCKS_PREFIX, BlockName};
 use holdfast_blocks::object::Object;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::counted::counted;
 use holdfast_proto::pb;
 use std::sync::Arc;
 
@@ -96,8 +97,9 @@ pub(crate) async fn list_with_true_sizes(
     pages::each(bucket.objects(), BLOCKS_PREFIX, take).await?;
     if archived_count > 0 {
         operator.remark(&format!(
-            "warning: {archived_count} objects have the storage class of an archive, so their files may give EIO: \
-             check the lifecycle rules of the bucket"
+            "warning: {} the storage class of an archive, so their files may give EIO: \
+             check the lifecycle rules of the bucket",
+            counted(archived_count, "object has", "objects have")
         ));
     }
     Ok(blocks)

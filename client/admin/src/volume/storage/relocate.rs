@@ -89,7 +89,8 @@ pub(crate) fn in_use(sessions: &[pb::SessionInfo]) -> ClientError {
         .first()
         .map(|session| format!(" ({} on {})", session.mountpoint.printable(), session.host.printable()));
     ClientError::Failed(format!(
-        "nothing was changed: the volume is in use{}: unmount it everywhere first; `holdfast status` shows where",
+        "nothing was changed: the volume is in use{}: end the mounts, commands and upkeep that \
+         `holdfast status` names",
         example.unwrap_or_default()
     ))
 }

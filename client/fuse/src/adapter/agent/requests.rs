@@ -7,7 +7,6 @@ use crate::adapter::drive::Needs;
 use crate::adapter::view::{CacheTtl, View};
 use fuser::{Errno, ReplyAttr, ReplyEmpty, ReplyEntry, Request};
 use holdfast_common::Ino;
-use holdfast_meta::MetaApi;
 use holdfast_vfs::{RequestState, Vfs};
 use std::sync::Arc;
 
@@ -15,23 +14,23 @@ fn uncached(view: View) -> View {
     View { ttl: CacheTtl::default(), ..view }
 }
 
-impl<M: MetaApi> Adapter<M> {
+impl Adapter {
     pub(in crate::adapter) fn answer_agent_lookup(&self, request: &Request, ino: Ino, reply: ReplyEntry) {
-        let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.lookup_for_agent(ino).await };
+        let work = move |vfs: Arc<Vfs>, _| async move { vfs.lookup_for_agent(ino).await };
         let done = |view, reply, attr| uncached(view).entry_with(reply, attr, false);
         self.run(Needs::Names, Asked::new(request, "lookup", ino), reply, work, done);
     }
 
     pub(in crate::adapter) fn answer_agent_stat(&self, request: &Request, ino: Ino, reply: ReplyAttr) {
         let process = request.pid();
-        let work = move |vfs: Arc<Vfs<M>>, _| async move { vfs.getattr_for_agent(process, ino).await };
+        let work = move |vfs: Arc<Vfs>, _| async move { vfs.getattr_for_agent(process, ino).await };
         let done = |view, reply, attr| uncached(view).attr(reply, attr);
         self.run(Needs::Names, Asked::new(request, "getattr", ino), reply, work, done);
     }
 
     /// The request may come from the agent of the last server. From any other program it does no harm.
     pub(in crate::adapter) fn answer_agent_lock(&self, request: &Request, ino: Ino, reply: ReplyEmpty) {
-        let work = move |vfs: Arc<Vfs<M>>, state: Arc<RequestState>| async move {
+        let work = move |vfs: Arc<Vfs>, state: Arc<RequestState>| async move {
             vfs.lock_for_agent(state.context(), ino).await;
             Ok(())
         };

@@ -2,6 +2,7 @@
 
 use crate::cli::owner::user_name;
 use holdfast_admin::time;
+use holdfast_daemon::counted::counted;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::control;
 use holdfast_proto::pb;
@@ -74,10 +75,11 @@ impl Proposal<'_> {
         let owners = self.other_owners().map(|owners| format!(", among them files of {owners}")).unwrap_or_default();
         let state = if self.past.is_snapshot { "in the snapshot of" } else { "at" };
         format!(
-            "{} will be as it was {state} {}: {back_count} files and directories come back, {changed_count} change and \
+            "{} will be as it was {state} {}: {} back, {changed_count} change and \
              {gone_count} go{owners}",
             self.shown.printable(),
-            time::show(self.past.opened.time)
+            time::show(self.past.opened.time),
+            counted(back_count, "file or directory comes", "files and directories come")
         )
     }
 

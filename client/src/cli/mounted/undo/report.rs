@@ -7,6 +7,7 @@ use crate::cli::{names, print_line};
 use holdfast_admin::operator::Operator;
 use holdfast_admin::time;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::counted::counted;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::pb::FileKind;
@@ -75,9 +76,15 @@ impl Report {
                 let what = if what.is_empty() { String::new() } else { format!("  ({})", what.join(", ")) };
                 print_line(&format!("{sign} {}{slash}{what}", shown(path).trim_end_matches('/')));
             }
-            print_line(&format!("{count} files and directories have changed since {then}"));
+            print_line(&format!(
+                "{} changed since {then}",
+                counted(count, "file or directory has", "files and directories have")
+            ));
         } else {
-            print_line(&format!("{count} files and directories are made as they were at {then}"));
+            print_line(&format!(
+                "{} at {then}",
+                counted(count, "file or directory is made as it was", "files and directories are made as they were")
+            ));
         }
         if self.spared_count > 0 {
             let count = self.spared_count;

@@ -6,7 +6,6 @@ use crate::process;
 use crate::process::flocks::Flocked;
 use crate::process::open_files::Unreadable;
 use holdfast_common::Ino;
-use holdfast_meta::MetaApi;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -17,7 +16,7 @@ const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The pause after a poll or a search is this many times as long as that has taken, within the limits above.
 const PAUSE_FACTOR: u32 = 20;
 
-impl<M: MetaApi> DirectoryLocks<M> {
+impl DirectoryLocks {
     /// Never returns.
     pub(super) async fn poll(&self) {
         let table = &self.table;

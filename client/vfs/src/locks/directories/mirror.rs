@@ -9,15 +9,14 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use holdfast_notes::{Found, kinds};
 use holdfast_proto::FsErrno;
 use holdfast_proto::range_lock::Mode;
 use std::time::Instant;
 
-impl<M: MetaApi> DirectoryLocks<M> {
+impl DirectoryLocks {
     /// Never returns.
-    pub(super) async fn mirror(&self, locks: &Locks<M>) {
+    pub(super) async fn mirror(&self, locks: &Locks) {
         let mut tasks = FuturesUnordered::new();
         loop {
             let changed = self.changed.notified();
@@ -31,7 +30,7 @@ impl<M: MetaApi> DirectoryLocks<M> {
     }
 
     /// Takes over the directories of an earlier process of the mount. Call it after `Locks::resume`.
-    pub(crate) fn resume(&self, locks: &Locks<M>, found: &Found) {
+    pub(crate) fn resume(&self, locks: &Locks, found: &Found) {
         if self.meta.is_frozen() {
             return;
         }
@@ -45,7 +44,7 @@ impl<M: MetaApi> DirectoryLocks<M> {
         self.changed.notify_waiters();
     }
 
-    async fn mirror_flocks(&self, locks: &Locks<M>, ino: Ino) {
+    async fn mirror_flocks(&self, locks: &Locks, ino: Ino) {
         loop {
             let step = self.table.lock().next_step(ino);
             match step {
@@ -56,7 +55,7 @@ impl<M: MetaApi> DirectoryLocks<M> {
         }
     }
 
-    async fn take_directory_lock(&self, locks: &Locks<M>, ino: Ino, mode: Mode, thread: u32) {
+    async fn take_directory_lock(&self, locks: &Locks, ino: Ino, mode: Mode, thread: u32) {
         let DirectoryLocks { table, changed, .. } = self;
         locks.save_for_next_holder(ino).await;
         let result = self.wait_while_wanted(locks, ino, mode, thread).await;
@@ -77,7 +76,7 @@ impl<M: MetaApi> DirectoryLocks<M> {
     }
 
     /// Waits in the cluster's queue. The end of the flock interrupts the wait, as a signal would.
-    async fn wait_while_wanted(&self, locks: &Locks<M>, ino: Ino, mode: Mode, thread: u32) -> Result<(), ClientError> {
+    async fn wait_while_wanted(&self, locks: &Locks, ino: Ino, mode: Mode, thread: u32) -> Result<(), ClientError> {
         let state = RequestState::default();
         let mut locking = Box::pin(locks.lock_directory(state.context(), ino, mode, tree::process_of(thread)));
         tokio::select! {

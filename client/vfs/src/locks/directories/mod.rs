@@ -17,7 +17,7 @@ use crate::process::open_files::Inspector;
 use crate::process::tree;
 use crate::{Fh, Outages, RequestContext, VfsOptions};
 use holdfast_common::Ino;
-use holdfast_meta::MetaApi;
+use holdfast_meta::Meta;
 use holdfast_proto::FsErrno;
 use holdfast_proto::features::Feature;
 use parking_lot::Mutex;
@@ -30,8 +30,8 @@ use tokio::sync::Notify;
 const GRANT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The open directories of one mount.
-pub(crate) struct DirectoryLocks<M: MetaApi> {
-    meta: Arc<M>,
+pub(crate) struct DirectoryLocks {
+    meta: Meta,
     outages: Outages,
     options: VfsOptions,
     table: Mutex<Table>,
@@ -42,8 +42,8 @@ pub(crate) struct DirectoryLocks<M: MetaApi> {
     opened: Notify,
 }
 
-impl<M: MetaApi> DirectoryLocks<M> {
-    pub(crate) fn new(base: &Base<M>) -> Self {
+impl DirectoryLocks {
+    pub(crate) fn new(base: &Base) -> Self {
         DirectoryLocks {
             meta: base.meta.clone(),
             outages: base.outages.clone(),
@@ -60,7 +60,7 @@ impl<M: MetaApi> DirectoryLocks<M> {
     }
 
     /// Follows the flocks of directories. Never returns.
-    pub async fn watch(self: Arc<Self>, locks: Arc<Locks<M>>) {
+    pub async fn watch(self: Arc<Self>, locks: Arc<Locks>) {
         tokio::join!(self.poll(), self.mirror(&locks));
     }
 

@@ -5,10 +5,9 @@ use super::{Fence, Holders, LostLock};
 use crate::Fh;
 use crate::process::descriptions::Descriptor;
 use crate::process::tree;
-use holdfast_meta::MetaApi;
 use std::collections::BTreeSet;
 
-impl<M: MetaApi> Fence<M> {
+impl Fence {
     /// Whether the process of a thread, or one of its ancestors, is a holder. None: /proc hides the thread, or all
     /// holders.
     pub(super) async fn descends_from_holder(&self, lost: &LostLock, thread: u32) -> Option<bool> {

@@ -7,12 +7,11 @@ use crate::LockOwner;
 use crate::inodes::file_locks::{Claim, FileLocks};
 use holdfast_common::Ino;
 use holdfast_data::SessionId;
-use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::SeqCst;
 
-impl<M: MetaApi> Fence<M> {
+impl Fence {
     /// Call it before an owner with a lost lock asks for a lock of that file.
     ///
     /// # Errors
@@ -35,7 +34,7 @@ impl<M: MetaApi> Fence<M> {
             return;
         }
         let has_holder = |file: &mut FileLocks| file.owners.values().any(|locks| locks.holds());
-        if SessionId::of(&*self.meta) != self.reclaimed_under() && self.inodes.with_locks(ino, has_holder) == Some(true)
+        if SessionId::of(&self.meta) != self.reclaimed_under() && self.inodes.with_locks(ino, has_holder) == Some(true)
         {
             // If the cluster is away, the release reports that.
             let _ = self.session_after_reclaim().await;

@@ -41,7 +41,7 @@ use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_common::suspend::{Suspends, since_boot};
 use holdfast_data::{Data, SessionId};
-use holdfast_meta::{Answer, MetaApi};
+use holdfast_meta::{Answer, Meta};
 use holdfast_notes::Found;
 use holdfast_notes::kinds::{HeldLocks, Holder};
 use holdfast_proto::bugs::{Bug, planted};
@@ -62,16 +62,16 @@ const SESSION_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 const FIRST_SCAN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The lost locks of one client.
-pub struct Fence<M: MetaApi> {
-    meta: Arc<M>,
-    data: Arc<Data<M>>,
+pub struct Fence {
+    meta: Meta,
+    data: Arc<Data>,
     options: VfsOptions,
     outages: Outages,
     inodes: Arc<Inodes>,
-    pages: Arc<PageCache<M>>,
+    pages: Arc<PageCache>,
     files: Arc<OpenFiles>,
     table: Arc<LockTable>,
-    directory_locks: Arc<DirectoryLocks<M>>,
+    directory_locks: Arc<DirectoryLocks>,
     /// A client that has never asked for a lock skips all checks.
     has_locked: AtomicBool,
     /// Each lock is held under this session, or known to be lost.
@@ -134,8 +134,8 @@ impl Origin {
     }
 }
 
-impl<M: MetaApi> Fence<M> {
-    pub(crate) fn new(base: &Base<M>, table: Arc<LockTable>, directory_locks: Arc<DirectoryLocks<M>>) -> Arc<Self> {
+impl Fence {
+    pub(crate) fn new(base: &Base, table: Arc<LockTable>, directory_locks: Arc<DirectoryLocks>) -> Arc<Self> {
         let fence = Arc::new(Fence {
             meta: base.meta.clone(),
             data: base.data.clone(),
@@ -242,7 +242,7 @@ impl<M: MetaApi> Fence<M> {
     ) -> Result<Answer<O::Reply>, ClientError> {
         let losses = self.meta.losses();
         loop {
-            let session = SessionId::of(&*self.meta);
+            let session = SessionId::of(&self.meta);
             let change = async {
                 let allowed_in = self.pass_fence(cx, origin).await?;
                 self.meta.mutate_in(cx.mutation(allowed_in), creds, op.clone()).await
@@ -252,7 +252,7 @@ impl<M: MetaApi> Fence<M> {
                 Err(ClientError::SessionLost) if self.meta.losses() == losses => {}
                 answer => return answer,
             }
-            Box::pin(session.await_next(&*self.meta, self.options.root)).await?;
+            Box::pin(session.await_next(&self.meta, self.options.root)).await?;
         }
     }
 

@@ -13,7 +13,7 @@ use holdfast_common::metrics;
 use holdfast_common::{HasIno, Ino};
 use holdfast_daemon::task;
 use holdfast_data::{MAPPING_WRITER, SessionId};
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::own_creds;
 use holdfast_proto::pb;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -24,10 +24,10 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const LISTED_BYTES: u32 = 128 << 10;
 const NAMES_MAX: usize = 32;
 
-impl<M: MetaApi> Fence<M> {
+impl Fence {
     /// The live session, after all locks of earlier ones were reclaimed or found to be lost.
     pub(crate) async fn session_after_reclaim(&self) -> Result<SessionId, ClientError> {
-        let session = SessionId::of(&*self.meta);
+        let session = SessionId::of(&self.meta);
         if session == self.reclaimed_under() {
             return Ok(session);
         }
@@ -82,7 +82,7 @@ impl<M: MetaApi> Fence<M> {
 
     async fn reclaim_under_next_session(&self, expired: SessionId) -> Result<SessionId, ClientError> {
         // The client names the expired session until the next one is open.
-        if self.has_locked.load(SeqCst) && SessionId::of(&*self.meta) == expired {
+        if self.has_locked.load(SeqCst) && SessionId::of(&self.meta) == expired {
             self.probe_session(self.options.root).await?;
         }
         self.session_after_reclaim().await
@@ -97,11 +97,11 @@ impl<M: MetaApi> Fence<M> {
     }
 
     async fn reclaim_all(&self) -> Result<SessionId, ClientError> {
-        if SessionId::of(&*self.meta) == SessionId::NONE {
+        if SessionId::of(&self.meta) == SessionId::NONE {
             self.probe_session(self.options.root).await?;
         }
         let _turn = self.reclaiming.lock().await;
-        let session = SessionId::of(&*self.meta);
+        let session = SessionId::of(&self.meta);
         if session == SessionId::NONE {
             return Err(ClientError::SessionLost);
         }
@@ -147,7 +147,7 @@ impl<M: MetaApi> Fence<M> {
     /// # Errors
     /// The cluster has not decided, so the request must be repeated.
     async fn send_reclaim(&self, expired: ExpiredLocks, session: SessionId) -> Result<bool, ClientError> {
-        match send_in_order(&*self.meta, Some(session), self.table.reclaim_op(expired)).await {
+        match send_in_order(&self.meta, Some(session), self.table.reclaim_op(expired)).await {
             Ok(_) => Ok(true),
             Err(error @ (ClientError::Unavailable(_) | ClientError::SessionLost)) => Err(error),
             Err(_) => Ok(false),

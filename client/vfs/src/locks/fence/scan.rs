@@ -6,7 +6,6 @@ use crate::process::open_files::{Inspector, ProcessFiles, Unreadable};
 use crate::process::{self, tree};
 use holdfast_common::Ino;
 use holdfast_common::metrics;
-use holdfast_meta::MetaApi;
 use holdfast_proto::pb;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -55,7 +54,7 @@ impl Scan {
     }
 }
 
-impl<M: MetaApi> Fence<M> {
+impl Fence {
     /// Never returns.
     pub(crate) async fn watch(self: Arc<Self>) {
         loop {

@@ -3,7 +3,6 @@
 use crate::abandoned::{Footprint, Kind};
 use crate::{Fh, Vfs};
 use holdfast_common::Ino;
-use holdfast_meta::MetaApi;
 
 /// What a reply would have given to the kernel.
 #[derive(Clone, Copy, Debug)]
@@ -13,7 +12,7 @@ pub enum Undelivered {
     Handle(Fh),
 }
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// Brings the kernel up to date after the work has ended. `result`: None if it has failed, perhaps half done.
     pub(super) async fn clean_up(&self, footprint: &Footprint, result: Option<Undelivered>) {
         if matches!(footprint.kind, Kind::ChangesInode) {

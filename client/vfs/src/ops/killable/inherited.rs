@@ -6,12 +6,11 @@ use crate::abandoned::{Footprint, Kind};
 use crate::{Caller, Fh, RequestState, Vfs};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
-use holdfast_meta::MetaApi;
 use holdfast_notes::kinds::Abandoned;
 use holdfast_proto::bugs::{Bug, planted};
 use std::sync::Arc;
 
-impl<M: MetaApi> Vfs<M> {
+impl Vfs {
     /// `notes`: by request, oldest first.
     pub(crate) fn resume_abandoned(self: &Arc<Self>, notes: Vec<(u64, Abandoned)>) {
         for (id, note) in notes.into_iter().filter(|_| !planted(Bug::ForgottenWork)) {

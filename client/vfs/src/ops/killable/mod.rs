@@ -15,7 +15,6 @@ use crate::abandoned::{Earlier, Footprint, Kind};
 use crate::{RequestState, Vfs};
 use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
 use holdfast_proto::FsErrno;
 use holdfast_proto::bugs::{Bug, planted};
 use std::sync::Arc;
@@ -27,8 +26,8 @@ const NOTICED_WITHIN: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A request of the kernel, from its arrival until its reply.
-pub struct Killable<M: MetaApi> {
-    vfs: Arc<Vfs<M>>,
+pub struct Killable {
+    vfs: Arc<Vfs>,
     /// The kernel's number.
     id: u64,
     footprint: Footprint,
@@ -42,9 +41,9 @@ pub enum Ended<T> {
     Abandoned(BoxFuture<'static, ()>),
 }
 
-impl<M: MetaApi> Killable<M> {
+impl Killable {
     /// Call it when the request arrives. It follows only the work that is abandoned by then.
-    pub fn begin(vfs: Arc<Vfs<M>>, id: u64, state: Arc<RequestState>, footprint: Footprint) -> Killable<M> {
+    pub fn begin(vfs: Arc<Vfs>, id: u64, state: Arc<RequestState>, footprint: Footprint) -> Killable {
         let earlier = vfs.abandoned.before(&footprint);
         Killable { vfs, id, footprint, earlier, state }
     }

@@ -3,12 +3,13 @@
 
 use crate::cluster::{Cluster, Session};
 use crate::dice;
+use async_trait::async_trait;
 use holdfast_common::error::ClientError;
 use holdfast_meta::cancellation::{self, Cancellation};
-use holdfast_meta::{Answer, MetaApi, MutationContext};
+use holdfast_meta::{Answer, Deadline, Leasing, MetaApi, MutationContext, Notice, Reply, WorkingAhead};
 use holdfast_notes::Notes;
 use holdfast_proto::pb::push::Event;
-use holdfast_proto::{Ask, FsErrno, Op, pb};
+use holdfast_proto::{FsErrno, pb};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
@@ -133,14 +134,13 @@ impl Link {
 }
 
 impl Link {
-    async fn send<O: Op>(
+    async fn send(
         &self,
         cx: MutationContext<'_>,
         creds: &pb::Creds,
-        op: O,
-    ) -> Result<Answer<O::Reply>, ClientError> {
+        op: pb::mutation::Op,
+    ) -> Result<Answer<Reply>, ClientError> {
         let under = cx.check_session(self.session())?;
-        let op = op.into_wire();
         let request = self.begin_request();
         if let Some(cancellation) = cx.cancellation_of(&op)
             && !self.may_send(cancellation).await
@@ -170,25 +170,39 @@ impl Link {
 }
 
 /// Calls have the deadline of a library, so that the model of locks meets requests without an answer.
+#[async_trait]
 impl MetaApi for Link {
-    async fn mutate_in<O: Op>(
+    async fn send_mutation(
         &self,
         cx: MutationContext<'_>,
         creds: &pb::Creds,
-        op: O,
-    ) -> Result<Answer<O::Reply>, ClientError> {
-        if cancellation::is_change(&op.clone().into_wire()) {
+        op: pb::mutation::Op,
+        _: Deadline,
+    ) -> Result<Answer<Reply>, ClientError> {
+        if cancellation::is_change(&op) {
             return self.send(cx, creds, op).await;
         }
         in_time(self.send(cx, creds, op)).await?
     }
 
-    async fn query<Q: Ask>(&self, creds: &pb::Creds, ask: Q) -> Result<Answer<Q::Reply>, ClientError> {
+    async fn send_query(&self, creds: &pb::Creds, ask: pb::query::Ask) -> Result<Answer<Reply>, ClientError> {
         let _unanswered = self.begin_request();
         in_time(self.travel()).await?;
         let answer = self.live_session().query_now(creds, ask);
         in_time(self.travel()).await?;
         answer
+    }
+
+    fn notify(&self, _: Notice) -> bool {
+        false
+    }
+
+    fn take_pushes(&self) -> Option<mpsc::UnboundedReceiver<pb::Push>> {
+        self.state.lock().receiver.take()
+    }
+
+    async fn overdue(&self) -> ClientError {
+        std::future::pending().await
     }
 
     async fn outcomes_known(&self) -> Result<(), ClientError> {
@@ -201,8 +215,24 @@ impl MetaApi for Link {
         requests.iter().filter_map(Weak::upgrade).map(|request| request.began.elapsed()).max().unwrap_or_default()
     }
 
+    fn trouble(&self) -> String {
+        String::new()
+    }
+
+    fn has_stopped(&self) -> bool {
+        false
+    }
+
+    fn is_frozen(&self) -> bool {
+        false
+    }
+
     fn session(&self) -> u64 {
         self.current().session()
+    }
+
+    fn level(&self) -> u32 {
+        holdfast_proto::version::levels().newest
     }
 
     fn time_at(&self, _: std::time::Instant) -> pb::TimeSpec {
@@ -213,7 +243,11 @@ impl MetaApi for Link {
         self.notes.clone()
     }
 
-    fn take_pushes(&self) -> Option<mpsc::UnboundedReceiver<pb::Push>> {
-        self.state.lock().receiver.take()
+    fn leasing(&self) -> Option<&dyn Leasing> {
+        None
+    }
+
+    fn working_ahead(&self) -> Option<&dyn WorkingAhead> {
+        None
     }
 }

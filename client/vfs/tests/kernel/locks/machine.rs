@@ -9,7 +9,7 @@ use holdfast_vfs::interrupt::{Interrupts, Waiter};
 use holdfast_vfs::process::Lives;
 use holdfast_vfs::{RequestState, Vfs, VfsOptions, pushes};
 use parking_lot::Mutex;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -50,7 +50,9 @@ impl Lives for Deaths {
 
 pub struct Machine {
     pub deaths: Deaths,
-    server: watch::Sender<Arc<Vfs<Link>>>,
+    server: watch::Sender<Arc<Vfs>>,
+    /// That of `server`.
+    link: RefCell<Arc<Link>>,
     pub uplink: Arc<Uplink>,
     requests_count: Cell<u64>,
     /// Only outages, kills and expired sessions justify a fence.
@@ -61,12 +63,11 @@ pub struct Machine {
     pub was_cut_off: Cell<bool>,
 }
 
-fn start_server(link: Link, uplink: Arc<Uplink>, leases: bool, deaths: Deaths) -> Arc<Vfs<Link>> {
-    let link = Arc::new(link);
-    let data = Data::new(link.clone(), uplink.blocks(), DataConfig::default());
+fn start_server(link: Arc<Link>, uplink: Arc<Uplink>, leases: bool, deaths: Deaths) -> Arc<Vfs> {
+    let data = Data::new(link.clone().into(), uplink.blocks(), DataConfig::default());
     let mut options = VfsOptions::default();
     options.leases = leases;
-    let vfs = Vfs::new(link, data, options);
+    let vfs = Vfs::new(link.into(), data, options);
     vfs.set_lives(Box::new(deaths));
     tokio::spawn(pushes::run(vfs.clone()));
     vfs
@@ -76,10 +77,12 @@ impl Machine {
     pub fn start(link: Link, uplink: Uplink, leases: bool) -> Machine {
         let uplink = Arc::new(uplink);
         let deaths = Deaths::default();
-        let server = watch::Sender::new(start_server(link, uplink.clone(), leases, deaths.clone()));
+        let link = Arc::new(link);
+        let server = watch::Sender::new(start_server(link.clone(), uplink.clone(), leases, deaths.clone()));
         Machine {
             deaths,
             server,
+            link: RefCell::new(link),
             uplink,
             requests_count: Cell::new(0),
             had_fault: Cell::new(false),
@@ -89,7 +92,7 @@ impl Machine {
     }
 
     pub fn link(&self) -> Arc<Link> {
-        self.server.borrow().meta().clone()
+        self.link.borrow().clone()
     }
 
     /// The next server gets a copy of the notes, because the tasks of the old one cannot be killed.
@@ -100,7 +103,8 @@ impl Machine {
         parcel.leave().expect("shared memory");
         let found = old.notes().read().expect("sound notes");
         let parcel = old.notes().read_parcel(&found).expect("a sound parcel");
-        let new = start_server(old.meta().replace(), self.uplink.clone(), old.options().leases, self.deaths.clone());
+        let link = Arc::new(self.link().replace());
+        let new = start_server(link.clone(), self.uplink.clone(), old.options().leases, self.deaths.clone());
         copy_notes::<kinds::Handle>(&found, new.notes());
         copy_notes::<kinds::HeldLocks>(&found, new.notes());
         copy_notes::<kinds::Delegation>(&found, new.notes());
@@ -108,10 +112,11 @@ impl Machine {
         copy_notes::<kinds::SliceIds>(&found, new.notes());
         copy_notes::<kinds::Abandoned>(&found, new.notes());
         new.go_on(new.resume(&found, parcel.as_ref()));
+        self.link.replace(link);
         self.server.send_replace(new);
     }
 
-    pub fn vfs(&self) -> Arc<Vfs<Link>> {
+    pub fn vfs(&self) -> Arc<Vfs> {
         self.server.borrow().clone()
     }
 
@@ -119,7 +124,7 @@ impl Machine {
     pub async fn request<T>(
         &self,
         signal: Option<Signal>,
-        work: impl AsyncFn(&Arc<Vfs<Link>>, &Arc<RequestState>) -> T,
+        work: impl AsyncFn(&Arc<Vfs>, &Arc<RequestState>) -> T,
     ) -> T {
         let id = self.requests_count.get() + 1;
         self.requests_count.set(id);

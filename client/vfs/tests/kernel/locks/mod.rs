@@ -20,7 +20,7 @@ use crate::server::NAME;
 use crate::store::Uplink;
 use futures::future::{join, join_all};
 use holdfast_common::{HasIno, Ino};
-use holdfast_meta::{MetaApi, own_creds};
+use holdfast_meta::{Meta, MetaApi, own_creds};
 use holdfast_proto::range_lock::Owner;
 use holdfast_proto::{ROOT_INO, pb};
 use holdfast_vfs::LockOwner;
@@ -28,6 +28,7 @@ use holdfast_vfs::locks::LockKind;
 use link::Link;
 use machine::Machine;
 use program::{EIO, Program};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -40,7 +41,8 @@ pub async fn run() {
     let cluster = Cluster::start(0);
     let judge = Session::open(&cluster);
     let create = pb::CreateOp { parent: ROOT_INO, name: NAME, mode: 0o644, ..Default::default() };
-    let ino = judge.mutate(&own_creds(), create).await.expect("creates").reply.attr.expect("has attributes").ino();
+    let created = Meta::from(judge.clone()).mutate(&own_creds(), create).await.expect("creates");
+    let ino = created.reply.attr.expect("has attributes").ino();
     let uplink = || Uplink::slow(Default::default(), Duration::ZERO);
     let start = |_| Machine::start(Link::new(&cluster, Session::open(&cluster)), uplink(), !one_in(4));
     let machines: Vec<_> = (0..1 + below(3)).map(start).collect();
@@ -97,15 +99,16 @@ async fn disturb(machines: &[Machine]) {
 }
 
 /// Waits until all is quiet. Then compares the locks of the cluster with what the programs were told.
-async fn compare(judge: &Session, ino: Ino, programs: &[Program<'_>]) {
+async fn compare(judge: &Arc<Session>, ino: Ino, programs: &[Program<'_>]) {
     for program in programs {
         let link = program.machine.link();
         link.travel().await;
-        link.query(&own_creds(), pb::GetattrQuery { ino: ino.get() }).await.expect("the outage is over");
+        Meta::from(link).query(&own_creds(), pb::GetattrQuery { ino: ino.get() }).await.expect("the outage is over");
     }
     sleep(SETTLES_WITHIN).await;
     while judge.locks(ino).delegation.is_some() {
-        judge.mutate(&own_creds(), pb::DropLocksOp { ino: ino.get(), owners: Vec::new() }).await.expect("recalls");
+        let recall = pb::DropLocksOp { ino: ino.get(), owners: Vec::new() };
+        Meta::from(judge.clone()).mutate(&own_creds(), recall).await.expect("recalls");
         sleep(Duration::from_secs(2)).await;
     }
     for program in programs {

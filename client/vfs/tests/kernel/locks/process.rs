@@ -1,6 +1,5 @@
 //! A process that may be killed: its system calls as the adapter runs them, and its exit as the kernel does it.
 
-use super::link::Link;
 use super::machine::{Death, Machine, Signal};
 use crate::dice;
 use bytes::Bytes;
@@ -23,7 +22,7 @@ const GRACE: Duration = Duration::from_millis(500);
 /// Several slow uploads in a row. In an outage, a process waits longer for the answer to a change that was sent.
 const DEATH_MAX: Duration = Duration::from_secs(20);
 
-type Server = Arc<Vfs<Link>>;
+type Server = Arc<Vfs>;
 type State = Arc<RequestState>;
 pub type Result<T> = std::result::Result<T, ClientError>;
 
@@ -113,7 +112,9 @@ impl Process<'_> {
                 let create = |vfs: Server, state: State| {
                     let name = name.clone();
                     let asked = AskedMode { mode: 0o644, umask: 0 };
-                    async move { vfs.create(state.context(), Caller::ROOT, Ino::ROOT, name, asked, libc::O_RDWR).await }
+                    async move {
+                        vfs.create(state.context(), Caller::ROOT.into(), Ino::ROOT, name, asked, libc::O_RDWR).await
+                    }
                 };
                 self.call(place, create).await.map(|(attr, opened)| File { ino: attr.ino(), fh: opened.fh })
             }

@@ -34,6 +34,7 @@ use crate::Operator;
 use heartbeats::Heartbeats;
 use holdfast_blocks::replica::named;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::counted::counted;
 use holdfast_daemon::key_ring::KeyRing;
 use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
@@ -111,7 +112,10 @@ impl Copier {
             let kept = pass.prune(&made.backup, made.unneeded, &made.slices).await?;
             match pass.transfer.lacking_count() {
                 0 => Ok((made.backup, kept)),
-                count => Err(ClientError::Failed(format!("the replica lacks {count} blocks that were never uploaded"))),
+                count => Err(ClientError::Failed(format!(
+                    "the replica lacks {} never uploaded",
+                    counted(count, "block that was", "blocks that were")
+                ))),
             }
         })
         .await

@@ -12,6 +12,7 @@ use futures::{Stream, StreamExt, TryStreamExt};
 use holdfast_blocks::object::{Extent, ObjectError, Priority, Store};
 use holdfast_blocks::{BlockError, Bucket, Flaw};
 use holdfast_common::error::ClientError;
+use holdfast_daemon::counted::counted;
 use holdfast_daemon::printable::AsPrintable;
 use holdfast_proto::slice_id;
 use std::cell::{Cell, RefCell};
@@ -122,8 +123,9 @@ impl<'a> Transfer<'a> {
         match lost_count {
             0 => Ok(()),
             _ => Err(ClientError::Damaged(format!(
-                "{lost_count} objects are missing or damaged in the volume's bucket, so the replica stays at its last \
-                 whole state: run `holdfast fsck --deep`, and repair or remove those files"
+                "{} missing or damaged in the volume's bucket, so the replica stays at its last \
+                 whole state: run `holdfast fsck --deep`, and repair or remove those files",
+                counted(lost_count, "object is", "objects are")
             ))),
         }
     }

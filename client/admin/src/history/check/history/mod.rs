@@ -19,6 +19,7 @@ use crate::volume::records::Record;
 use holdfast_backups::store::{BACKUPS_PREFIX, Backup, Backups, keys_of};
 use holdfast_blocks::replica::settings_in;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::counted::counted;
 use holdfast_proto::custody::{HOUR_S, have_backups_expired};
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::pb;
@@ -249,7 +250,8 @@ impl BucketCheck<'_> {
         if let count @ 1.. = due.len() - decoded.len() - causes.len() {
             let bucket = &self.holder.name;
             self.volume.operator.remark(&format!(
-                "warning: the data of {count} backups in {bucket} was not checked: pass --key with their key"
+                "warning: the data of {} in {bucket} was not checked: pass --key with their key",
+                counted(count, "backup", "backups")
             ));
         }
         // The status reports expired backups anyway.
