@@ -60,7 +60,7 @@ fn a_new_pod_of_the_mounts_is_ready_only_if_it_could_serve_them() {
         new_pod(driver, &meta, &[("HOLDFAST_TLS_CA", &ca), ("HOLDFAST_TLS_CERT", &cert), ("HOLDFAST_TLS_KEY", &key)])
     };
     is_refused(new_pod_as(&driver, &dir, "missing"), "missing.pem");
-    is_refused(new_pod_as(&driver, &strangers, "client"), "no metadata node");
+    is_refused(new_pod_as(&driver, &strangers, "client"), "TLS fails with every metadata node");
     is_refused(new_pod(&driver, &meta, &[]), "no metadata node");
     is_refused(new_pod_as(&driver, &dir, "ungranted"), "could not take over");
     assert_eq!(new_pod_as(&driver, &dir, "client"), Ok(()));
