@@ -16,8 +16,8 @@ const EXAMPLES: &str = "\
 Checks the bucket and the keys, and enables the unit that mounts /mnt/VOLUME. A client needs a grant, and a
 node the separate backup key if the volume has one.
 
-With -o, the volume is mounted anew. The command changes nothing if a program uses the mount, or if the mount does
-not start with these options.
+With -o, the volume is unmounted as by `holdfast umount`, and mounted anew. The old options stay if that fails, or if
+the mount does not start with the new ones.
 
 Examples:
   holdfast attach photos

@@ -1,9 +1,11 @@
 //! Runs the processes of an installation by the units in deploy/systemd, now and at each boot.
 
-use holdfast_admin::install::{Service, Services, Units};
+use crate::cli::mount::umount;
+use holdfast_admin::install::{Mounts, Service, Services, Units};
 use holdfast_admin::wildcard::Wildcard;
 use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::printable::AsPrintable;
+use holdfast_fuse::mount::end::Unmount;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
@@ -129,6 +131,16 @@ impl Units for Systemd {
     }
 }
 
+impl Mounts for Systemd {
+    fn unmount(&mut self, dir: &Path) -> Result<(), ClientError> {
+        Unmount { dir, by_force: false, waiting: umount::waiting }.run()
+    }
+
+    fn restart(&mut self, service: &Service) -> Result<(), ClientError> {
+        systemctl(&["restart"], service)
+    }
+}
+
 impl Services for Systemd {
     fn start(&mut self, service: &Service) -> Result<(), ClientError> {
         systemctl(&["enable"], service)?;
@@ -140,11 +152,6 @@ impl Services for Systemd {
 
     fn stop(&mut self, service: &Service) -> Result<(), ClientError> {
         systemctl(&["stop"], service)
-    }
-
-    /// Waits for the start, and also restarts the running units that require this one.
-    fn restart(&mut self, service: &Service) -> Result<(), ClientError> {
-        systemctl(&["restart"], service)
     }
 
     fn check(&mut self, service: &Service) -> Result<(), ClientError> {

@@ -37,7 +37,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) fn waiting(dir: &Path, pid: u32, awaited: &str) {
+pub(crate) fn waiting(dir: &Path, pid: u32, awaited: &str) {
     eprintln!(
         "process {pid} has unsaved data, and is waiting for {awaited}; `holdfast umount --force {}` gives up what \
          cannot be saved",

@@ -2,7 +2,7 @@
 //! Only `destroy` deletes files.
 
 use super::keys::{Keys, Kind};
-use super::{Attach, Layout, Services, Units, Work, bucket, mount_options, proxy, refuse, services, summary};
+use super::{Attach, Layout, Mounts, Units, Work, bucket, mount_options, proxy, refuse, services, summary};
 use crate::lifecycle::destroy::{Destroyed, Destruction, volume_exists};
 use crate::{Operator, boxed};
 use holdfast_common::error::{ClientError, Context};
@@ -17,7 +17,7 @@ pub fn attach<'a>(
     layout: &'a Layout,
     name: &'a str,
     options: &'a Attach,
-    services: &'a mut dyn Services,
+    services: &'a mut dyn Mounts,
     operator: &'a dyn Operator,
 ) -> Work<'a> {
     Box::pin(async move {

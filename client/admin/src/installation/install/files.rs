@@ -214,8 +214,7 @@ impl Layout {
 
     /// Of client.env. The environment does not count: it may be meant for another cluster.
     fn variable(&self, name: &str) -> Result<Option<String>, ClientError> {
-        let settings: Vec<_> = env_file::parse(&read(&self.client_config())?).flatten().collect();
-        Ok(env_file::value_of(&settings, name).map(|setting| setting.value.clone()))
+        Ok(value_in(&read(&self.client_config())?, name))
     }
 
     pub(super) fn key_files(&self) -> Result<KeyFiles, ClientError> {
@@ -271,6 +270,12 @@ impl Layout {
     pub(super) fn certificate_file(&self) -> Result<PathBuf, ClientError> {
         self.needed_variable("HOLDFAST_TLS_CERT").map(PathBuf::from)
     }
+}
+
+/// The value of a variable in the text of an environment file.
+pub(super) fn value_in(text: &str, name: &str) -> Option<String> {
+    let settings: Vec<_> = env_file::parse(text).flatten().collect();
+    env_file::value_of(&settings, name).map(|setting| setting.value.clone())
 }
 
 /// Writes the whole file or nothing. A running metad reads its files through their group. So the umask does not count,

@@ -16,12 +16,16 @@ pub struct Layout {
     mounts: PathBuf,
 }
 
+/// Whether a letter cannot stand between double quotes in metad.toml, client.env or a shell.
+pub(super) fn breaks_quotes(letter: char) -> bool {
+    letter.is_control() || "\"\\$`".contains(letter)
+}
+
 /// An absolute path that can stand between double quotes in metad.toml, client.env and a shell.
 pub(super) fn quotable(path: &Path) -> Result<String, ClientError> {
-    let is_special = |letter: char| letter.is_control() || "\"\\$`".contains(letter);
     let absolute = path.canonicalize().or_else(|_| std::path::absolute(path)).unwrap_or_default();
     let absolute: PathBuf = absolute.components().collect();
-    let text = absolute.to_str().filter(|text| !text.is_empty() && !text.contains(is_special));
+    let text = absolute.to_str().filter(|text| !text.is_empty() && !text.contains(breaks_quotes));
     let advice = "choose a path in UTF-8, without control characters, \", \\, $ or `";
     text.map(str::to_owned).ok_or_else(|| ClientError::Usage(format!("{path:?} cannot be used: {advice}")))
 }

@@ -39,7 +39,7 @@ pub use options::{Attach, Chosen, Guest, Init, InitAll, Invite, Join, Revoke, Sc
 pub use renew::{renew, renewed, sign_renewals};
 pub use revoke::revoke;
 pub use sandbox::{fill_sandbox, sandbox_exceptions};
-pub use services::{FIRST_REMARK_AFTER, Service, Services, Units};
+pub use services::{FIRST_REMARK_AFTER, Mounts, Service, Services, Units};
 
 use futures::future::LocalBoxFuture;
 use holdfast_common::error::ClientError;

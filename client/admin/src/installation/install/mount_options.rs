@@ -1,23 +1,17 @@
 //! Changes the options of the mount that `attach` makes. They are kept in `VOLUME.env`, which the mount's unit reads.
 
-use super::files::{replace, sync_dir};
-use super::{Layout, Service, Services, refuse};
+use super::files::{replace, sync_dir, value_in};
+use super::layout::breaks_quotes;
+use super::{Layout, Mounts, Service, refuse};
 use crate::installation::setup::read;
-use holdfast_common::error::{ClientError, Failed};
-use holdfast_daemon::env_file;
-use nix::errno::Errno;
-use std::path::{Path, PathBuf};
+use holdfast_common::error::ClientError;
+use std::path::PathBuf;
 
 const VARIABLE: &str = "HOLDFAST_MOUNT_OPTIONS";
 const FILE_MODE: u32 = 0o644;
 
-/// Mounts the volume anew with `options`. If that fails, the file and the mount are as before.
-pub(super) fn change(
-    layout: &Layout,
-    volume: &str,
-    options: &str,
-    services: &mut dyn Services,
-) -> Result<(), ClientError> {
+/// Mounts the volume anew with `options`, once the old mount has saved all data. If that fails, the old options stay.
+pub(super) fn change(layout: &Layout, volume: &str, options: &str, mounts: &mut dyn Mounts) -> Result<(), ClientError> {
     let file = layout.config.join(format!("{volume}.env"));
     let before = if file.exists() { read(&file)? } else { String::new() };
     let after = with_options(&before, options)?;
@@ -26,48 +20,29 @@ pub(super) fn change(
     }
     let save = |text: &str| replace(&file, text, FILE_MODE).and_then(|()| sync_dir(&layout.config));
     let service = Service::Mount(volume.to_owned());
-    let was_mounted = services.is_mounted(volume);
+    let was_mounted = mounts.is_mounted(volume);
 
-    save(&after)?;
     let dir = value_in(&before, "HOLDFAST_MOUNTPOINT").map_or_else(|| layout.mount_point(volume), PathBuf::from);
-    if was_mounted && let Err(error) = unmount_unused(&dir) {
-        save(&before)?;
-        return Err(error);
+    if was_mounted && let Err(error) = mounts.unmount(&dir) {
+        return refuse(format!("the old options stay, because `holdfast umount` fails: {error}"));
     }
-    if services.restart(&service).is_ok() {
+    save(&after)?;
+    if mounts.restart(&service).is_ok() {
         return Ok(());
     }
 
     save(&before)?;
-    let log = services.log_of(&service);
-    let restored = if was_mounted { services.restart(&service) } else { services.stop(&service) };
+    let log = mounts.log_of(&service);
+    let restored = if was_mounted { mounts.restart(&service) } else { mounts.stop(&service) };
     match restored {
         Ok(()) => refuse(format!("the mount does not start with these options, so it keeps its old ones: see {log}")),
         Err(_) => refuse(format!("the mount starts with neither the new options nor the old ones: see {log}")),
     }
 }
 
-/// The stop of a unit would cut off the programs that use its mount. The kernel refuses a plain unmount instead.
-fn unmount_unused(dir: &Path) -> Result<(), ClientError> {
-    match nix::mount::umount(dir) {
-        Ok(()) => Ok(()),
-        Err(Errno::EBUSY) => refuse(format!(
-            "nothing was changed: {0} is in use: stop the programs that `fuser -vm {0}` lists, or try `holdfast remount`",
-            dir.display()
-        )),
-        Err(errno) => Err(Failed::new(dir.display(), std::io::Error::from(errno)).into()),
-    }
-}
-
-fn value_in(text: &str, name: &str) -> Option<String> {
-    let settings: Vec<_> = env_file::parse(text).flatten().collect();
-    env_file::value_of(&settings, name).map(|setting| setting.value.clone())
-}
-
 /// Appends the setting, because the last one counts. Only the lines that this function has written are removed.
 fn with_options(text: &str, options: &str) -> Result<String, ClientError> {
-    let is_special = |letter: char| letter.is_control() || "\"\\$`".contains(letter);
-    if options.is_empty() || options.contains(is_special) {
+    if options.is_empty() || options.contains(breaks_quotes) {
         let advice = "give a list such as allow_other,noatime, without control characters, \", \\, $ or `";
         return Err(ClientError::Usage(format!("the options {options:?} cannot be kept: {advice}")));
     }

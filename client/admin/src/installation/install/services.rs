@@ -3,6 +3,7 @@
 use super::{Layout, refuse};
 use crate::Operator;
 use holdfast_common::error::ClientError;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// A step that reports nothing new for this long has failed.
@@ -26,11 +27,6 @@ pub trait Services {
     /// Starts it unless it runs, and does not wait for it.
     fn start(&mut self, service: &Service) -> Result<(), ClientError>;
     fn stop(&mut self, service: &Service) -> Result<(), ClientError>;
-    /// Stops it if it runs, and starts it.
-    fn restart(&mut self, service: &Service) -> Result<(), ClientError> {
-        self.stop(service)?;
-        self.start(service)
-    }
     /// Fails if it has ended, and will not be started again.
     fn check(&mut self, service: &Service) -> Result<(), ClientError>;
     /// The file or the command that shows its log.
@@ -41,6 +37,14 @@ pub trait Services {
     fn reload_proxies(&mut self) -> Result<(), ClientError> {
         Ok(())
     }
+}
+
+/// Services whose mounts can start again with other options.
+pub trait Mounts: Services {
+    /// As `holdfast umount`: refuses a busy mount, and succeeds only when the mount has saved all data and ended.
+    fn unmount(&mut self, dir: &Path) -> Result<(), ClientError>;
+    /// Waits for the start, and also restarts the running services that require this one.
+    fn restart(&mut self, service: &Service) -> Result<(), ClientError>;
 }
 
 /// The units of systemd, for their removal. A pattern is a name that may have a `*`.
