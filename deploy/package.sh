@@ -53,6 +53,7 @@ put 644 deploy/config/mount-scope.conf lib/systemd/system/holdfast-mount-.scope.
 put 644 deploy/config/holdfast.logrotate etc/logrotate.d/holdfast
 put 644 deploy/config/needrestart.conf etc/needrestart/conf.d/holdfast.conf
 put 755 deploy/config/updatedb.sh usr/share/holdfast/updatedb.sh
+put 755 deploy/config/convert-units.sh usr/share/holdfast/convert-units.sh
 for example in metad.example.toml holdfast.example.env; do
   put 644 "deploy/config/$example" "usr/share/doc/holdfast/examples/$example"
 done
@@ -73,7 +74,7 @@ if [[ $package = *.tar ]]; then
 fi
 
 mkdir "$stage/DEBIAN"
-for script in postinst prerm postrm; do install -m 755 "deploy/debian/$script" "$stage/DEBIAN/"; done
+for script in preinst postinst prerm postrm; do install -m 755 "deploy/debian/$script" "$stage/DEBIAN/"; done
 install -m 644 deploy/debian/triggers "$stage/DEBIAN/"
 printf '%s\n' /etc/logrotate.d/holdfast /etc/needrestart/conf.d/holdfast.conf >"$stage/DEBIAN/conffiles"
 glibc=$("${HOLDFAST_BINUTILS:-}objdump" -T "$stage"/usr/bin/* | grep -o 'GLIBC_2[0-9.]*' | sort -uV | tail -n 1)

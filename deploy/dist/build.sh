@@ -69,7 +69,7 @@ repack() {
   mv "$work/$name/lib" "$work/$name/usr"
   tar -C "$work" --owner=0 --group=0 --sort=name -czf "$out/$name.tar.gz" "$name"
   # The rpm runs the scripts of the deb. To rpmbuild, % begins a macro.
-  for script in postinst prerm postrm; do sed '1d; s/%/%%/g' "deploy/debian/$script" >"$work/$script"; done
+  for script in preinst postinst prerm postrm; do sed '1d; s/%/%%/g' "deploy/debian/$script" >"$work/$script"; done
   rpmbuild --quiet -bb --target "$machine" --define "_topdir $work" --define "_rpmdir $out" --define "tree $work/$name" \
     --define "holdfast_version $version" --define "holdfast_url $url" --define "holdfast_glibc $glibc" \
     deploy/dist/holdfast.spec

@@ -21,6 +21,9 @@ package has, too. See /usr/share/doc/holdfast/docs/operate/install.md.
 %install
 cp -a %{tree}/. %{buildroot}
 
+%pre
+%include %{_topdir}/preinst
+
 # The first argument is the number of installed versions afterwards.
 %post
 if [ "$1" -gt 1 ]; then set -- configure earlier; else set -- configure ""; fi

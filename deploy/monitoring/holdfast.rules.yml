@@ -149,7 +149,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: The metadata of volume {{ $labels.volume }} was not backed up for three hours, or never.
-          action: See the log of the service or pod holdfast-upkeep, or of holdfast-backup@{{ $labels.volume }}.
+          action: See the log of the service or pod holdfast-upkeep.
 
       - alert: HoldfastBackupStopped
         expr: time() - max without (instance) (holdfast_metad_backup_followed_timestamp_seconds) > 300
@@ -215,13 +215,13 @@ groups:
           action: Remove the rule. `holdfast fsck` warns for each volume that has it.
 
       - alert: HoldfastSnapshotsStopped
-        # From node_exporter's textfile collector. The package's timer has the label "auto", and runs each day.
+        # From node_exporter's textfile collector. A job with the label "auto" is expected to run each day.
         expr: holdfast_snapshot_failed == 1 or time() - holdfast_snapshot_timestamp_seconds{label="auto"} > 26 * 3600
         for: 10m
         labels: {severity: ticket}
         annotations:
           summary: The last snapshot of {{ $labels.directory }} on {{ $labels.instance }} has failed, or is overdue.
-          action: "`journalctl -u 'holdfast-snapshot@*'` on that machine."
+          action: See the log of the job that runs `holdfast snapshot` on that machine.
 
       - alert: HoldfastScheduleStopped
         expr: max without (instance) (holdfast_metad_snapshot_schedules_stopped) > 0

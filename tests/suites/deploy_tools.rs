@@ -22,8 +22,6 @@ fn systemd_finds_nothing_wrong_in_the_units() {
         "holdfast-doctor.timer",
         "holdfast-proxy@.service",
         "holdfast-upkeep.service",
-        "holdfast-snapshot@.service",
-        "holdfast-snapshot@.timer",
     ]) {
         let unit = std::fs::read_to_string(deploy().join("systemd").join(name)).expect("unit");
         // systemd-analyze needs existing programs. The package installs them in /usr/bin.

@@ -21,6 +21,7 @@
 . "$root/tests/suites/machines/hand_over.sh"
 . "$root/tests/suites/machines/init.sh"
 . "$root/tests/suites/machines/manual.sh"
+. "$root/tests/suites/machines/old_units.sh"
 . "$root/tests/suites/machines/release.sh"
 . "$root/tests/suites/machines/services.sh"
 . "$root/tests/suites/machines/shutdown.sh"
@@ -32,7 +33,7 @@ mount=/mnt/data
 nodes=(meta1 meta2 meta3)
 clients=(client1 client2)
 long=(reboot shutdown absent late killed hung reload full away copied upgrade moved services gateways group purge
-  grown access timer watched recovered lost)
+  grown access old_units watched recovered lost)
 runs=("$@")
 [ ${#runs[@]} != 0 ] || runs=(short)
 
@@ -331,7 +332,7 @@ run_recovered() {
 # ---- all nodes are lost ----------------------------------------------------------------------------------------------
 
 backed_up() {
-  inside client1 systemctl enable --now holdfast-backup@data && within 30 has_backup &&
+  inside client1 systemctl enable --now holdfast-upkeep && within 30 has_backup &&
     inside client1 bash -c "echo last >$mount/last" && sleep 6 && has_backup 'and all changes'
 }
 has_backups() { [ "$(inside client1 holdfast backup data --list | wc -l)" -ge "$1" ]; }
@@ -342,7 +343,7 @@ lose_all() {
 # restore_from BUCKET: into a new cluster, in which client1 has no grant yet.
 restore_from() {
   as_administrator "holdfast restore data --storage s3 --bucket http://minio.example.net:9000/$1 --yes
-    systemctl try-restart holdfast-upkeep holdfast-backup@data"
+    systemctl try-restart holdfast-upkeep"
 }
 restored() { restore_from my-bucket && as_administrator 'holdfast access open data'; }
 
@@ -424,7 +425,10 @@ fi
 for run in "${runs[@]}"; do
   case $run in
     install) ;;
-    short) run_reboot; run_absent; run_upgrade; HOLDFAST_SEED=2 HOLDFAST_ROUNDS=1 PROCEDURES='revoke restore' run_years ;;
+    short)
+      run_reboot; run_absent; run_upgrade; run_old_units
+      HOLDFAST_SEED=2 HOLDFAST_ROUNDS=1 PROCEDURES='revoke restore' run_years
+      ;;
     long) for run in "${long[@]}"; do "run_$run"; done ;;
     *) declare -F "run_$run" >/dev/null || die "no run $run"; "run_$run" ;;
   esac

@@ -205,6 +205,7 @@ fn doctor_finds_the_replicas_and_the_snapshots_that_a_restore_has_dropped() {
     let script = r#"
         soon holdfast destroy --keep-objects --confirm vol; holdfast restore --bucket $BUCKET --yes; holdfast backup
         finds snapshots-dropped; finds replica-dropped; grep -q 'no replica far since' report
+        grep -q 'snapshot-keep 7 --snapshot-label auto' report
         holdfast replica remove gone; finds replica-dropped
         holdfast replica add other --bucket $PWD/far; lacks replica-dropped"#;
     sh(&scene, script);

@@ -3,10 +3,9 @@
 use crate::commands::trees::holdfast;
 use crate::snapshots::tree_clones::{bash, inodes, wait_until_swept};
 use holdfast_tests::mount::Mount;
-use holdfast_tests::{process, shared, shell};
+use holdfast_tests::{process, shared};
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 pub fn names(dir: &Path) -> Vec<String> {
     let entries = fs::read_dir(dir).expect("lists");
@@ -121,26 +120,4 @@ fn nothing_is_written_to_a_wrong_place() {
     bash(&mount, "$0 snapshot other --keep 0").refused(2, "--keep");
     bash(&mount, "$0 snapshot other --label ../x").refused(2, "a label");
     assert!(names(&local).is_empty() && names(&mount.path("other")).is_empty());
-}
-
-/// Runs the service's command line with its own defaults. A shell expands these variables as systemd does.
-#[test]
-fn the_service_of_the_package_takes_snapshots_of_the_directories_that_its_file_names() {
-    let (_, mount) = shared::own_volume();
-    bash(&mount, "mkdir home projects").ok("directories");
-    let unit = include_str!("../../../deploy/systemd/holdfast-snapshot@.service").replace("\\\n", "");
-    let values = |key| unit.lines().filter_map(move |line| line.strip_prefix(key));
-    let line = values("ExecStart=").collect::<String>();
-    for dirs in [None, Some("home projects")] {
-        let mut shell = Command::new("sh");
-        shell.args(shell::script(
-            "-uc",
-            &line.replace("/usr/bin/holdfast", &process::bin("holdfast").to_string_lossy()),
-        ));
-        shell.envs(values("Environment=").flat_map(str::split_whitespace).filter_map(|pair| pair.split_once('=')));
-        shell.env("HOLDFAST_SNAPSHOT_METRICS_DIR", "/missing");
-        shell.env("HOLDFAST_MOUNTPOINT", &mount.dir).envs(dirs.map(|dirs| ("HOLDFAST_SNAPSHOT_DIRS", dirs)));
-        process::run(shell).ok("the service");
-    }
-    bash(&mount, "ls -d .snapshots/auto-*/home home/.snapshots/auto-* projects/.snapshots/auto-*").ok("snapshots");
 }

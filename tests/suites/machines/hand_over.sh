@@ -1,6 +1,5 @@
 # shellcheck shell=bash
-# Runs of tests/suites/machines.sh, which sources this file: mounts that outlive their processes, and the timer of
-# snapshots.
+# Runs of tests/suites/machines.sh, which sources this file: mounts that outlive their processes.
 
 # ---- upgrades and deaths under programs ------------------------------------------------------------------------------
 
@@ -83,19 +82,4 @@ run_moved() {
   check "an OOM kill does not stop the unit" survives_oom client1 holdfast@data
   check "nor the scope of fstab's mount" survives_oom client2 'holdfast-mount-*.scope'
   check "the user unmounts" as_user client2 ann holdfast umount "$users_mount"
-}
-
-# ---- snapshots on a schedule -----------------------------------------------------------------------------------------
-
-timer_starts() {
-  inside client1 systemctl enable --now holdfast-snapshot@data.timer &&
-    inside client1 systemctl is-active holdfast-snapshot@data.timer
-}
-snapshot_has_one() { [ "$(inside client2 bash -c "cat $mount/.snapshots/auto-*/one")" = 'by client1' ]; }
-
-run_timer() {
-  check "the timer of snapshots" timer_starts
-  check "its service runs" inside client1 systemctl start holdfast-snapshot@data
-  check "the other client reads the snapshot" snapshot_has_one
-  check "the timer stops" inside client1 systemctl disable --now holdfast-snapshot@data.timer
 }

@@ -38,6 +38,7 @@ level_is_newest() { [ "$(level)" -eq "$(newest_level)" ]; }
 run_release() {
   local name
   check "the new package" new_package "$machines/shared/holdfast_new.deb"
+  check "the old units make backups and snapshots" old_units_begin
   check "programs begin to write" everywhere writer_starts
   for name in "${nodes[@]}"; do
     holds_briefly "$name"
@@ -51,6 +52,7 @@ run_release() {
     check "its mount runs the new program" runs_installed "$name" root "$mount"
     check "the programs go on" everywhere writer_goes_on
   done
+  check "upkeep has replaced the old units" old_units_are_replaced
   check "they end without an error" everywhere writer_ends
   check "client2 reads all that client1 wrote" all_is_there client1 client2
   check "and the other way round" all_is_there client2 client1

@@ -10,7 +10,7 @@ process_of() { inside "$1" systemctl show --property MainPID --value "${2:-metad
 local_volume() {
   inside client1 bash -euc 'mkdir -p /srv/objects
     holdfast format local --storage file --bucket /srv/objects
-    systemctl enable --now holdfast-backup@local'
+    systemctl enable --now holdfast-upkeep'
 }
 local_backups() { inside client1 holdfast backup local --list | grep .; }
 
@@ -30,7 +30,7 @@ library_replaced() {
 }
 mount_stays() {
   local before
-  before=$(process_of client1 holdfast@data) && restarted holdfast-backup@local library_replaced &&
+  before=$(process_of client1 holdfast@data) && restarted holdfast-upkeep library_replaced &&
     [ "$(process_of client1 holdfast@data)" = "$before" ] && is_mounted client1
 }
 node_stays() {
@@ -57,9 +57,10 @@ unit_needs_fstab() {
 run_services() {
   check "a volume in a directory, and its backups" local_volume
   check "the first backup is there" within 30 local_backups
-  check "an upgrade goes on with new backups" restarted holdfast-backup@local upgraded client1
+  check "an upgrade goes on with new backups" restarted holdfast-upkeep upgraded client1
   check "needrestart restarts backups, and no mount" mount_stays
   check "needrestart restarts no node" node_stays
+  check "the backups end" inside client1 systemctl disable --now holdfast-upkeep
   check "a service that needs the unit brings the mount" unit_needs_unit
   check "client1 has it" is_mounted client1
   check "RequiresMountsFor= brings the mount of fstab" unit_needs_fstab
@@ -80,16 +81,12 @@ gateway_has_one() {
     "http://$machines_net.${machines_known[client2]}:$1")" = 'by client1' ]
 }
 
-# As if version 0.8 had started them.
-gateways_lose_consent() { inside client2 bash -euc 'sed -i /INSECURE/d /etc/holdfast/data-{gateway,webdav}.env'; }
-
 run_gateways() {
   check "the unit of S3" gateway_starts gateway 9000
   check "the unit of WebDAV" gateway_starts webdav 9007
   check "S3 has what a mount wrote" within 60 gateway_has_one 9000/data/one --aws-sigv4 aws:amz:us-east-1:s3 \
     -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD'
   check "WebDAV has it" within 60 gateway_has_one 9007/one
-  check "they run without the setting for plain text" gateways_lose_consent
   check "an upgrade" upgraded client2
   check "WebDAV still serves" within 60 gateway_has_one 9007/one
   check "both stop" inside client2 systemctl disable --now holdfast-{gateway,webdav}@data

@@ -98,7 +98,7 @@ do_secrets_key() {
 prepend_key() { operator "umask 077; holdfast cert sealing-key | cat - $1 >new.key; mv new.key $1"; }
 
 do_backup_key() {
-  prepend_key /etc/holdfast/backup.key && operator 'systemctl try-restart holdfast-upkeep holdfast-backup@data'
+  prepend_key /etc/holdfast/backup.key && operator 'systemctl try-restart holdfast-upkeep'
 }
 
 do_volume_key() {
@@ -166,7 +166,7 @@ do_recover() {
     within 60 operator 'holdfast status data' && rejoin "${others[@]}" &&
     advice=$(operator 'holdfast fsck data' 2>&1) &&
     advice=$(grep -o 'holdfast restore [^`]*' <<<"$advice") &&
-    operator 'systemctl restart holdfast@data; systemctl try-restart holdfast-backup@data' && load_begins &&
+    operator 'systemctl restart holdfast@data; systemctl try-restart holdfast-upkeep' && load_begins &&
     operator "holdfast gc data --delete; $advice --path /missed" &&
     in_copy data-newer 'cmp missed /mnt/copy/missed'
 }
@@ -206,7 +206,7 @@ settings() {
 }
 
 restart_changes_nothing() {
-  nodes_restart && operator "holdfast cluster wait; systemctl restart holdfast@data $backup_unit" &&
+  nodes_restart && operator "holdfast cluster wait; systemctl restart holdfast@data holdfast-upkeep" &&
     files_are_right client1 && within 60 has_voters ${#nodes[@]} && settings | diff "$machines/settings" -
 }
 
@@ -232,11 +232,8 @@ first_year() {
 }
 
 backups_begin() {
-  backup_unit=holdfast-backup@data
-  ((seed % 2)) || { operator "systemctl enable --now $backup_unit"; return; }
-  backup_unit=holdfast-upkeep
   operator "echo UPKEEP_FLAGS=--check-every 1min --scrub-every 10min --exclude copy --exclude data-newer \
-    >/etc/holdfast/upkeep.conf; systemctl enable --now $backup_unit; holdfast volumes"
+    >/etc/holdfast/upkeep.conf; systemctl enable --now holdfast-upkeep; holdfast volumes"
 }
 # Two would delete each other's backups.
 one_backup_runs() { operator "pgrep -cf '^/usr/bin/holdfast (backup|upkeep)'" | grep -x 1; }

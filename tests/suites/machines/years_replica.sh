@@ -25,7 +25,7 @@ do_region() {
   { [ -n "$far_bucket" ] || do_replica; } && load_ends && operator 'holdfast replica wait data far --timeout 240' &&
     lose "${nodes[@]}" && mv "$machines/objects/$bucket" "$machines/left-$year" && starts "${nodes[@]}" &&
     operator 'holdfast cluster wait' && restore_from "$far_bucket" &&
-    bucket=$far_bucket far_bucket= && operator "systemctl restart holdfast@data $backup_unit" && load_begins &&
+    bucket=$far_bucket far_bucket= && operator "systemctl restart holdfast@data holdfast-upkeep" && load_begins &&
     do_replica
 }
 

@@ -31,9 +31,6 @@ fn remedy(finding: &Finding, namespace: &str, has_nodes: bool) -> Option<String>
         }
         Kind::NoProxy => format!("set proxy.enabled=true in the chart, and {}", see("proxy")),
         Kind::OwnCertificate => format!("check the Secret of this pod; if it expires, {renew}"),
-        Kind::SnapshotsDropped if !commands.is_empty() => {
-            "set up the job that runs `holdfast snapshot` again, and run it once".to_owned()
-        }
         _ => return None,
     })
 }

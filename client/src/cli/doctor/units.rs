@@ -13,9 +13,7 @@ pub const NODE_CONFIG: &str = "/etc/holdfast/metad.toml";
 pub const NODE: &str = "metad.service";
 const UPKEEP: &str = "holdfast-upkeep.service";
 pub const MOUNT: &str = "holdfast@";
-const BACKUP: &str = "holdfast-backup@";
-const TEMPLATES: [&str; 6] =
-    [MOUNT, BACKUP, "holdfast-gateway@", "holdfast-webdav@", "holdfast-cache@", "holdfast-proxy@"];
+const TEMPLATES: [&str; 5] = [MOUNT, "holdfast-gateway@", "holdfast-webdav@", "holdfast-cache@", "holdfast-proxy@"];
 const WANTED: [&str; 2] = ["/etc/systemd/system/multi-user.target.wants", "/etc/systemd/system/timers.target.wants"];
 const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,UnitFileState";
 
@@ -58,7 +56,7 @@ impl<'a> Unit<'a> {
             return None;
         }
         let severity = match name {
-            _ if name == UPKEEP || name.starts_with(BACKUP) => Severity::DataAtRisk,
+            UPKEEP => Severity::DataAtRisk,
             _ if name.starts_with(MOUNT) && !is_running => Severity::Outage,
             _ => Severity::AvailabilityAtRisk,
         };

@@ -106,7 +106,7 @@ step_lost_all_machines() {
   is_protected data && destroy "${nodes[@]}" client1 && nodes=(meta1) && new_machines meta1 client1 || return 1
   for volume in "${volumes[@]}"; do refused "$volume" with_store_keys meta1 "$restore" || return 1; done
   has_no_traces meta1 && give_needed_keys meta1 && with_store_keys meta1 "$restore --all --yes $(all_key_flags)" &&
-    runs_its_units meta1 && at meta1 'systemctl start holdfast-snapshot@data' &&
+    runs_its_units meta1 && at meta1 'holdfast snapshot /mnt/data --label auto --keep 7' &&
     each is_protected "${volumes[@]}" && save_authority && admit client1
 }
 

@@ -157,7 +157,7 @@ step_new_key() { use_old_authority meta1 && admit client1 && at client1 'systemc
 step_yesterday() {
   local user='runuser -u nobody --' file=notes-$step_number
   at client1 "echo yesterday | $user tee /mnt/data/$file" &&
-    at meta1 'systemctl start holdfast-snapshot@data' &&
+    at meta1 'holdfast snapshot /mnt/data --label auto --keep 7' &&
     at client1 "$user rm /mnt/data/$file; $user sh -c 'grep yesterday /mnt/data/.snapshots/auto-*/$file'"
 }
 

@@ -65,7 +65,7 @@ step_curious_user() { each trial_keeps_private with_directory_bucket with_import
 is_private() {
   local volume machine
   for volume in "${volumes[@]}"; do hide_files client1 "/mnt/$volume" || return 1; done
-  at meta1 'systemctl start holdfast-snapshot@data; holdfast backup data' || return 1
+  at meta1 'holdfast snapshot /mnt/data --label auto --keep 7; holdfast backup data' || return 1
   for machine in meta1 client1; do keeps_private "$machine" "${volumes[@]}" || return 1; done
 }
 

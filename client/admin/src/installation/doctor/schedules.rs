@@ -1,4 +1,4 @@
-//! Finds the schedules of snapshots that a restore has dropped. They were timers on the lost machines, and no settings
+//! Finds the schedules of snapshots that a restore has dropped. They were jobs on the lost machines, and no settings
 //! of the volume. So only the names of the snapshots in the volume's root show them.
 
 use super::Report;
@@ -15,6 +15,16 @@ use std::collections::BTreeMap;
 /// A schedule was in use if it has a snapshot of this time before the restore. After as much time again, the operator
 /// is taken to have given it up.
 const RECENT_S: i64 = 14 * 86_400;
+/// The least number of daily snapshots that the advice keeps.
+const WEEK_DAYS: u32 = 7;
+
+/// The snapshots of one label.
+struct Found {
+    label: Label,
+    /// The name of the newest one.
+    newest: String,
+    count: u32,
+}
 
 pub(super) async fn dropped(config: &MetaConfig, volume: &pb::VolumeSettings, now: i64) -> Report {
     let mut report = Report::default();
@@ -24,18 +34,18 @@ pub(super) async fn dropped(config: &MetaConfig, volume: &pb::VolumeSettings, no
     let name = &volume.name;
     let listed = async {
         let tree = Tree::open(config.clone(), name, "doctor").await?;
-        let newest = newest_by_label(&tree).await;
+        let found = by_label(&tree).await;
         tree.close().await;
-        newest
+        found
     };
     match listed.await {
         Ok(schedules) => {
-            let has_stopped = |(label, newest): &&(Label, String)| {
+            let has_stopped = |Found { label, newest, .. }: &&Found| {
                 let is_its = |set: &pb::SnapshotSchedule| set.path == "/" && set.label == label.to_string();
                 let before_restore = label.name_at(restored.time - RECENT_S)..=label.name_at(restored.time);
                 before_restore.contains(newest) && !volume.snapshot_schedules.iter().any(is_its)
             };
-            report.findings.extend(schedules.iter().filter(has_stopped).map(|(label, _)| finding(name, label)));
+            report.findings.extend(schedules.iter().filter(has_stopped).map(|found| finding(name, found)));
         }
         // The volume has no such directory.
         Err(ClientError::Refused(_)) => {}
@@ -47,29 +57,31 @@ pub(super) async fn dropped(config: &MetaConfig, volume: &pb::VolumeSettings, no
     report
 }
 
-/// Each schedule with the name of its newest snapshot.
-async fn newest_by_label(tree: &Tree) -> Result<Vec<(Label, String)>, ClientError> {
+async fn by_label(tree: &Tree) -> Result<Vec<Found>, ClientError> {
     let dir = tree.find(DIRECTORY).await?;
     let mut search = Search::new(tree.meta.clone().into(), (*own_creds()).clone(), dir, ListingDetail::Names);
-    let mut newest = BTreeMap::<String, (Label, String)>::new();
+    let mut all = BTreeMap::new();
     while let Some(pages) = search.next().await? {
         for entry in pages.iter().flat_map(|page| &page.entries) {
             let name = String::from_utf8_lossy(&entry.name).into_owned();
             let Some(label) = Label::of(&name) else { continue };
-            if newest.get(&label.to_string()).is_none_or(|(_, other)| *other < name) {
-                newest.insert(label.to_string(), (label, name));
+            let found = all.entry(label.to_string()).or_insert(Found { label, newest: String::new(), count: 0 });
+            found.count += 1;
+            if found.newest < name {
+                found.newest = name;
             }
         }
     }
-    Ok(newest.into_values().collect())
+    Ok(all.into_values().collect())
 }
 
-fn finding(name: &str, label: &Label) -> Finding {
+fn finding(name: &str, Found { label, count, .. }: &Found) -> Finding {
     let problem = format!("volume {name:?} has no snapshot of the schedule {label} since its restore");
     let remedy = if label.to_string() == AUTOMATIC {
-        let unit = format!("holdfast-snapshot@{name}");
-        let start = format!("systemctl enable --now {unit}.timer && systemctl start {unit}.service");
-        Remedy::after("go to a machine that mounts the volume", Command::Local(start))
+        // Those were daily. The schedule must not remove any that the old job has kept.
+        let keep = (count + 1).max(WEEK_DAYS);
+        let schedule = format!("config {name} --snapshot-every 1d --snapshot-keep {keep} --snapshot-label {label}");
+        Remedy::from(Command::Admin(schedule))
     } else {
         format!("set up the job that runs `holdfast snapshot --label {label}` again, and run it once").into()
     };

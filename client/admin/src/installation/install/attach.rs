@@ -55,7 +55,7 @@ pub fn attach<'a>(
     })
 }
 
-/// Removes the volume's mount, proxy, timer of snapshots and mount point. Returns whether there was anything.
+/// Removes the volume's mount, proxy and mount point. Returns whether there was anything.
 ///
 /// # Errors
 /// A unit does not stop cleanly, or the mount point is not empty.
@@ -64,7 +64,6 @@ pub fn detach(layout: &Layout, name: &str, units: &mut dyn Units) -> Result<bool
     let of_proxy = format!("holdfast-proxy@{name}.service");
     let was_attached = !units.matching(&unit)?.is_empty() || !units.matching(&of_proxy)?.is_empty();
     units.remove(&of_proxy)?;
-    units.remove(&format!("holdfast-snapshot@{name}.*"))?;
     units.remove(&unit)?;
     let dir = layout.mount_point(name);
     if matches!(dir.try_exists(), Ok(false)) {
