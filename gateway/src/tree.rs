@@ -4,11 +4,9 @@
 use crate::keys::{KEY_BYTES_MAX, Key, OWN};
 use crate::object_info::{self, METADATA_PREFIX, ObjectInfo, XATTR};
 use bytes::Bytes;
-use futures::{Stream, TryStreamExt, stream};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_common::{HasIno, Ino};
-use holdfast_meta::pages::Pages;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, FileKind};
@@ -18,8 +16,11 @@ use holdfast_vfs::permissions::{R_OK, X_OK};
 use holdfast_vfs::{AskedMode, Caller, NameInDir, RequestContext, Vfs};
 use holdfast_volume::Volume;
 use holdfast_volume::layers::Setup;
+use holdfast_volume::layers::paths::{Entries, Paths};
 use parking_lot::Mutex;
 use std::sync::Arc;
+
+pub(crate) use holdfast_volume::layers::paths::or_none;
 
 /// The gateway itself: for its own files and records, and after it has checked a user.
 pub(crate) const CALLER: Caller = Caller::ROOT;
@@ -27,9 +28,6 @@ pub(crate) const UMASK: u32 = 0o022;
 pub(crate) const DIR_MODE: AskedMode = AskedMode { mode: 0o777, umask: UMASK };
 /// Users of mounts must not see the uploads of others.
 pub(crate) const OWN_MODE: AskedMode = AskedMode { mode: 0o700, umask: 0 };
-/// Bytes of a page of entries. The first page of a search is small, because its first entry mostly ends it.
-const PAGE_BYTES: u32 = 256 << 10;
-const FIRST_PAGE_BYTES: u32 = 512;
 
 /// The permissions that a listing of a directory needs.
 pub(crate) const LIST_OK: u32 = R_OK | X_OK;
@@ -52,14 +50,6 @@ struct Process {
     /// The end of that directory's name.
     name: String,
     volume: Volume,
-}
-
-/// Takes "there is no such thing" for an answer.
-pub(crate) fn or_none<T>(found: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
-    match found {
-        Err(ClientError::Refused(FsErrno::NoEnt | FsErrno::Stale)) => Ok(None),
-        found => found.map(Some),
-    }
 }
 
 pub fn place(parent: Ino, name: &Bytes) -> NameInDir {
@@ -102,6 +92,14 @@ impl Tree {
 
     pub(crate) fn as_user(&self, user: Caller) -> Tree {
         Tree { user, ..self.clone() }
+    }
+
+    fn paths(&self) -> Paths<'_> {
+        Paths::new(&self.vfs, self.user)
+    }
+
+    fn own_paths(&self) -> Paths<'_> {
+        Paths::new(&self.vfs, CALLER)
     }
 
     /// Whether the user has these permissions, by mode and ACL.
@@ -158,10 +156,7 @@ impl Tree {
     }
 
     pub(crate) async fn remove_all(&self, dir: Ino, name: &Bytes) -> Result<(), ClientError> {
-        while or_none(self.vfs.remove_tree(RequestContext::NONE, CALLER, dir, name.clone()).await)?
-            .is_some_and(|removed| !removed.is_done)
-        {}
-        Ok(())
+        self.own_paths().remove_all(place(dir, name)).await.map(drop)
     }
 
     pub fn root(&self) -> Ino {
@@ -180,7 +175,7 @@ impl Tree {
     }
 
     pub async fn lookup(&self, parent: Ino, name: &Bytes) -> Result<Option<pb::Attr>, ClientError> {
-        or_none(self.vfs.lookup(self.user, parent, name.clone()).await)
+        self.paths().lookup(place(parent, name)).await
     }
 
     pub async fn attr(&self, ino: Ino) -> Result<Option<pb::Attr>, ClientError> {
@@ -189,7 +184,7 @@ impl Tree {
 
     /// The directory at a path. Symbolic links are not followed.
     pub async fn walk(&self, dir: Ino, names: &[Bytes]) -> Result<Option<Ino>, ClientError> {
-        match self.vfs.find_dir(self.user, dir, names, Follow::None).await {
+        match self.paths().find_dir(dir, names, Follow::None).await {
             Err(ClientError::Refused(FsErrno::NotDir)) => Ok(None),
             found => or_none(found),
         }
@@ -214,17 +209,7 @@ impl Tree {
 
     /// Returns the directory, and whether this call has made it.
     pub(crate) async fn make_dir(&self, at: NameInDir, mode: AskedMode) -> Result<(pb::Attr, bool), ClientError> {
-        loop {
-            match self.lookup(at.parent, &at.name).await? {
-                Some(found) if found.kind() == FileKind::Directory => return Ok((found, false)),
-                Some(_) => return Err(FsErrno::NotDir.into()),
-                None => {}
-            }
-            match self.vfs.mkdir(RequestContext::NONE, self.user, at.parent, at.name.clone(), mode).await {
-                Err(ClientError::Refused(FsErrno::Exist)) => {}
-                made => return Ok((made?, true)),
-            }
-        }
+        self.paths().ensure_dir(at, mode).await
     }
 
     pub(crate) async fn xattr(&self, attr: &pb::Attr, name: Bytes) -> Result<Option<Bytes>, ClientError> {
@@ -286,27 +271,12 @@ impl Tree {
     }
 
     /// The entries of a directory, in no useful order. A directory that is gone has none.
-    pub fn entries(&self, ino: Ino, with_attrs: bool) -> impl Stream<Item = Result<pb::DirEntry, ClientError>> + use<> {
-        self.pages(ino, with_attrs, PAGE_BYTES)
+    pub fn entries(&self, ino: Ino, with_attrs: bool) -> Entries {
+        self.own_paths().entries(ino, with_attrs)
     }
 
     /// The same, for a caller that needs only the first few.
-    pub(crate) fn first_entries(&self, ino: Ino) -> impl Stream<Item = Result<pb::DirEntry, ClientError>> + use<> {
-        self.pages(ino, false, FIRST_PAGE_BYTES)
-    }
-
-    fn pages(
-        &self,
-        ino: Ino,
-        with_attrs: bool,
-        first_bytes: u32,
-    ) -> impl Stream<Item = Result<pb::DirEntry, ClientError>> + use<> {
-        let first = (self.vfs.meta().clone(), Pages::new(ino.get(), first_bytes, with_attrs));
-        let pages = stream::try_unfold(first, |(meta, mut pages)| async move {
-            let page = or_none(pages.next(&meta, &CALLER.creds()).await)?.filter(|page| !page.is_empty());
-            pages.bytes_max = PAGE_BYTES;
-            Ok::<_, ClientError>(page.map(|page| (stream::iter(page.into_iter().map(Ok)), (meta, pages))))
-        });
-        pages.try_flatten()
+    pub(crate) fn first_entries(&self, ino: Ino) -> Entries {
+        self.own_paths().first_entries(ino)
     }
 }

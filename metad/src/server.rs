@@ -14,6 +14,7 @@ use crate::raft::node::RaftNode;
 use crate::raft::peers::channel::{CONNECTION_WINDOW_BYTES, PEER_MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES};
 use crate::raft::peers::dial::Dial;
 use crate::rpc::admin::checks_service::ChecksServer;
+use crate::rpc::admin::floor::above_floor;
 use crate::rpc::admin::local_port::LocalPort;
 use crate::rpc::admin::top_service::TopServer;
 use crate::rpc::admin::trust_service::TrustServer;
@@ -205,17 +206,17 @@ async fn serve_clients(
     http: axum::Router,
 ) {
     let http = http.merge(page::for_peers(&parts)).merge(unsaved_copy::route(&parts)).merge(echo::route());
-    let top = TopRpc::new(TopServer(parts.meta.clone()));
+    let top = above_floor(TopRpc::new(TopServer(parts.meta.clone())));
     let (health, health_service) = tonic_health::server::health_reporter();
     health.set_serving::<MetaRpc<MetaServer>>().await;
     let meta =
         MetaRpc::new(parts.meta).max_decoding_message_size(FRAME_BYTES_MAX).max_encoding_message_size(FRAME_BYTES_MAX);
-    let checks = ChecksRpc::new(ChecksServer(parts.upkeep.clone()));
+    let checks = above_floor(ChecksRpc::new(ChecksServer(parts.upkeep.clone())));
     let upkeep = UpkeepRpc::new(parts.upkeep)
         .max_decoding_message_size(UPKEEP_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(UPKEEP_MESSAGE_BYTES_MAX);
     let node = parts.node.clone();
-    let upkeep = InterceptedService::new(upkeep, move |request: Request<()>| {
+    let upkeep = InterceptedService::new(above_floor(upkeep), move |request: Request<()>| {
         node.store().view(|view| Principal::of(&request).check_admin(view))?;
         Ok(request)
     });
@@ -223,9 +224,9 @@ async fn serve_clients(
     let http = admin_http::for_monitors(parts.node.clone(), http);
     let http = Routes::from(Routes::default().into_axum_router().merge(http));
     let server = server_builder().add_routes(http).add_service(health_service).add_service(checks);
-    let server = server.add_service(TrustRpc::new(TrustServer(parts.admin.0.clone())));
-    let server = server.add_service(MachinesRpc::new(TrustServer(parts.admin.0.clone())));
-    let server = server.add_service(AdminRpc::new(parts.admin)).add_service(upkeep).add_service(top);
+    let server = server.add_service(above_floor(TrustRpc::new(TrustServer(parts.admin.0.clone()))));
+    let server = server.add_service(above_floor(MachinesRpc::new(TrustServer(parts.admin.0.clone()))));
+    let server = server.add_service(above_floor(AdminRpc::new(parts.admin))).add_service(upkeep).add_service(top);
     if let Err(error) = handshake::serve(server.add_service(meta), streams, certificates).await {
         tracing::error!(%error, "clients' server ended");
     }

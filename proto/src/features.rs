@@ -29,8 +29,6 @@ pub enum Feature {
     TrashKeepsQuotas,
     /// Snapshots that root makes count in no quota of a user or group.
     UnchargedSnapshots,
-    /// No node lets a mount delete objects that a loaded volume does not own.
-    ObjectOwnership,
     /// A snapshot leaves out the snapshots that lie in its source.
     SnapshotsSkipSnapshots,
     /// Nodes send each other compressed checkpoints.
@@ -65,8 +63,6 @@ pub enum Feature {
     Changes,
     /// The key of a certificate can be revoked.
     Revocations,
-    /// Clients read metadata ahead, and give leases back.
-    Guesses,
     /// A restore brings grants back.
     RestoredAccess,
     /// The record of a volume's backups knows of moves and recoveries.
@@ -175,13 +171,13 @@ impl Feature {
         match self {
             Owners | Clones | AccountQuotas | UnlinkMany | DistinctVersions => 1,
             MovedAppends | WriteTimes | MovedBuckets | RestoreKeepsBackups => 1,
-            TrashNotes | TrashKeepsQuotas | UnchargedSnapshots | ObjectOwnership => 2,
+            TrashNotes | TrashKeepsQuotas | UnchargedSnapshots => 2,
             SnapshotsSkipSnapshots | CompressedCheckpoints | Imports | OwnersWait | Totals | HalfNames => 2,
             CopiedSessions | HiddenTrash => 3,
             UnloggedAnswers | RelativeAtimes => 3,
             MovedSources | Whiteouts | SnapshotTimes => 3,
             FileFlags | Tmpfiles | Changes => 3,
-            Revocations | Guesses => 4,
+            Revocations => 4,
             RestoredAccess | PlacedBackups | Replicas => 4,
             Checks | AcceptedWrites | LapsedLocks => 4,
             TrashEviction | StrictGrants | Custody | RoleKeys | LapsedDelegations => 5,

@@ -215,7 +215,6 @@ table! { Ask, query, Ask, ask_name, ask_sender, ask_lists:
     WhoQuery => Who, "who", WhoHasReply, Session, [];
     StatfsQuery => Statfs, "statfs", StatfsReply, Session, [];
     ReadSlicesQuery => ReadSlices, "read_slices", ReadSlicesReply, Session, [];
-    LseekQuery => Lseek, "lseek", LseekReply, Session, [];
     DeletedSlicesQuery => DeletedSlices, "deleted_slices", DeletedSlicesReply, Session, [];
     InlineQuery => Inline, "inline", InlineReply, Session, [];
     OwnedQuery => Owned, "owned", OwnedReply, Session, [];

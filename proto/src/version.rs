@@ -25,9 +25,24 @@ const RELEASED: Levels = Levels { oldest: 0, newest: 8 };
 /// The level of the release before. Nodes refuse older clients, and clients refuse a cluster that is still below it.
 pub const FLOOR: u32 = RELEASED.newest;
 
+const AGENT_PREFIX: &str = "holdfast-level/";
+/// Version 0.9 is the last one that names no level in its `user-agent`.
+const LEVEL_WITHOUT_AGENT: u32 = 8;
+
 /// What each stream of this build says first.
 pub fn hello() -> pb::Hello {
     pb::Hello { protocol: PROTOCOL, newest_level: levels().newest, ..Default::default() }
+}
+
+/// The `user-agent` of this build's connections. It names the newest level, also for calls that have no `Hello`.
+pub fn user_agent() -> String {
+    format!("{AGENT_PREFIX}{}", levels().newest)
+}
+
+/// The newest level that the sender of a `user-agent` knows. gRPC libraries append their own name after a space.
+pub fn level_of_agent(user_agent: &str) -> u32 {
+    let named = user_agent.split(' ').find_map(|product| product.strip_prefix(AGENT_PREFIX)?.parse().ok());
+    named.unwrap_or(LEVEL_WITHOUT_AGENT)
 }
 
 /// The release that has brought a level.
@@ -97,6 +112,12 @@ mod tests {
     fn a_client_uses_no_level_that_its_proxy_does_not_know() {
         let behind = |level, proxy_level| level_behind_proxy(&pb::Welcome { level, proxy_level, ..Default::default() });
         assert_eq!([behind(9, 0), behind(9, 9), behind(8, 9)], [8, 9, 8]);
+    }
+
+    #[test]
+    fn a_user_agent_without_a_level_is_that_of_the_last_release_which_named_none() {
+        assert_eq!(level_of_agent(&format!("{} tonic/0.14", user_agent())), levels().newest);
+        assert_eq!(["", "tonic/0.14", "holdfast-level/", "holdfast-level/-1"].map(level_of_agent), [8; 4]);
     }
 
     #[test]

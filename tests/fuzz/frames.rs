@@ -53,8 +53,6 @@ fn request(random: &mut StdRng) -> pb::Request {
 fn what_clients_send() {
     let frame = |random: &mut StdRng| pb::ClientFrame {
         hello: random.random::<bool>().then(|| pb::Hello {
-            inode_recalls: random.random(),
-            path_leases: random.random(),
             protocol: 1,
             quiet: true,
             relay: random.random(),
@@ -63,7 +61,6 @@ fn what_clients_send() {
             leases: random.random(),
             reads: random.random(),
             newest_level: random.random(),
-            follows_members: random.random(),
             jobs: random.random_range(0..5),
             no_orphans_through: random.random(),
             has_page_bases: random.random(),

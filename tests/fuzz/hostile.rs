@@ -452,8 +452,7 @@ pub fn ask(random: &mut StdRng) -> Ask {
         8 => Ask::Volume(pb::VolumeQuery { name: crate::records::text(random), without_sessions: random.random() }),
         9 => Ask::GetXattr(pb::GetXattrQuery { ino, name: xattr_name(random) }),
         10 => Ask::ListXattr(pb::ListXattrQuery { ino }),
-        11 => Ask::Lseek(pb::LseekQuery { ino, offset: place(random), hole: random.random() }),
-        12 => Ask::GetLock(pb::GetLockQuery {
+        11 | 12 => Ask::GetLock(pb::GetLockQuery {
             ino,
             owner: number(random),
             mode: random.random_range(0..5),

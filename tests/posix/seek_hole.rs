@@ -71,7 +71,7 @@ fn a_walk_through_many_extents_costs_few_queries_and_sees_the_commits_of_other_m
     let file = File::open(mount.path("image")).unwrap();
     // SAFETY: an open descriptor and integers.
     let seek = |at, whence| unsafe { libc::lseek(file.as_raw_fd(), at, whence) };
-    let asked = || mount.asked_count(&["lseek", "read_slices", "getattr"]);
+    let asked = || mount.asked_count(&["read_slices", "getattr"]);
     holdfast_tests::process::wait_for("a walk under a lease", || {
         let before = asked();
         for start in (1..EXTENTS).map(|number| number * STRIDE) {

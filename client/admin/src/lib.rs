@@ -21,7 +21,7 @@ pub use installation::{access, doctor, install};
 pub use installation::{authority, setup};
 pub use lifecycle::{create, destroy, existing, reconfigure};
 pub use transfer::{dump, export, import, load};
-pub use volume::{dirs, inspection, storage, tree};
+pub use volume::{dirs, inspection, series, storage, tree};
 pub use volume::{keys, owner, token_removal, tokens};
 
 use holdfast_backups::spill;

@@ -33,16 +33,11 @@ impl Unreported {
         Unreported { ranges: Mutex::default(), notes }
     }
 
-    /// Takes over the set of an earlier process. Version 0.6 may have added single inodes inside of a range.
+    /// Takes over the set of an earlier process.
     pub fn resume(&self, found: &Found) {
         let mut ranges = self.ranges.lock();
         for ((first, further_count), _) in found.all::<kinds::Unsynced>() {
-            let last = first.saturating_add(further_count);
-            if range_with(&ranges, first).is_some_and(|(_, end)| last <= end) {
-                self.notes.remove::<kinds::Unsynced>((first, further_count));
-            } else if let Some(shorter) = ranges.insert(first, last) {
-                self.notes.remove::<kinds::Unsynced>(key(first, shorter));
-            }
+            ranges.insert(first, first.saturating_add(further_count));
         }
     }
 
@@ -125,17 +120,5 @@ mod tests {
             assert!(!new.remove(ino, |_| ()), "{ino} is reported twice");
             assert!(new.ranges.lock().len() <= RANGES_MAX);
         }
-    }
-
-    #[test]
-    fn inodes_that_an_older_version_has_added_inside_of_a_range_are_reported_once() {
-        let notes = Notes::create().expect("shared memory");
-        for key in [(5, 2), (5, 0), (6, 0), (9, 0)] {
-            notes.put(key, &kinds::Unsynced {});
-        }
-        let set = resumed(&notes);
-        let reported: Vec<_> = (0..12).filter(|ino| set.remove(Ino::new(*ino), |_| ())).collect();
-        assert_eq!(reported, [5, 6, 7, 9]);
-        assert!(resumed(&notes).ranges.lock().is_empty());
     }
 }

@@ -2,8 +2,9 @@
 
 use crate::config::MetaConfig;
 use crate::connection::known::Known;
+use crate::leader::call_leader;
 use crate::renewal;
-use crate::transport::channel::{self, AttachError, TLS_FAILS, describe, patience_with_tls, refused};
+use crate::transport::channel::{self, AttachError, TLS_FAILS, describe, refused};
 use futures::future::join_all;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::clusters::{self, Claim};
@@ -17,7 +18,7 @@ use holdfast_proto::pb::trust_client::TrustClient;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tonic::transport::Channel;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// For the first lookup of a name. The resolver of glibc waits 5 s for a dead name server before it asks the next.
@@ -28,8 +29,7 @@ const CHECKPOINT_POLL: Duration = Duration::from_secs(1);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 /// A transfer waits so long for an election that is under way.
 const ELECTION_WAIT: Duration = Duration::from_secs(3);
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
-const CHANGE_PAUSE: Duration = Duration::from_millis(200);
+const ELECTION_POLL: Duration = Duration::from_millis(200);
 
 pub use holdfast_daemon::nodes::{NodeError, NodeView, leader_of};
 
@@ -204,11 +204,11 @@ async fn status_after_election(config: &MetaConfig) -> Vec<NodeView> {
         if !is_electing || started.elapsed() >= ELECTION_WAIT {
             return views;
         }
-        tokio::time::sleep(CHANGE_PAUSE).await;
+        tokio::time::sleep(ELECTION_POLL).await;
     }
 }
 
-fn leading_view(views: &[NodeView]) -> Result<&NodeView, ClientError> {
+pub(crate) fn leading_view(views: &[NodeView]) -> Result<&NodeView, ClientError> {
     let leads = |view: &&NodeView| {
         leader_of(views).is_some_and(|leader| view.status.as_ref().is_ok_and(|status| status.id == leader.id))
     };
@@ -310,55 +310,13 @@ pub async fn revoke_key(config: &MetaConfig, revocation: pb::Revocation, undo: b
     call_leader(config, async |channel| TrustClient::new(channel).revoke_key(op.clone()).await).await.map(drop)
 }
 
-/// As `ask_leader`, for any service.
-pub async fn call_leader<T>(
-    config: &MetaConfig,
-    ask: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
-) -> Result<T, ClientError> {
-    let started = Instant::now();
-    loop {
-        let views = cluster_status(config).await;
-        let deadline = match fails_tls_everywhere(&views) {
-            true => patience_with_tls(config.call_deadline),
-            false => config.call_deadline.saturating_add(time_for_slow_disks(&views)),
-        };
-        match try_leader(config, &views, &ask).await {
-            Err(ClientError::Unavailable(_)) if started.elapsed() < deadline => {
-                tokio::time::sleep(CHANGE_PAUSE).await;
-            }
-            end => return end,
-        }
-    }
-}
-
-fn fails_tls_everywhere(views: &[NodeView]) -> bool {
+pub(crate) fn fails_tls_everywhere(views: &[NodeView]) -> bool {
     views.iter().all(|view| matches!(view.status, Err(NodeError::Tls(_))))
 }
 
-fn time_for_slow_disks(views: &[NodeView]) -> Duration {
+pub(crate) fn time_for_slow_disks(views: &[NodeView]) -> Duration {
     let reports = views.iter().filter_map(|view| Some(view.status.as_ref().ok()?.quorum_sync_ms));
     holdfast_daemon::nodes::time_for_syncs(reports.max().unwrap_or(0))
-}
-
-async fn try_leader<T>(
-    config: &MetaConfig,
-    views: &[NodeView],
-    ask: &impl AsyncFn(Channel) -> Result<Response<T>, Status>,
-) -> Result<T, ClientError> {
-    let leader = &leading_view(views)?.addr;
-    let asked = async {
-        let channel = renewal::connect(leader, config).await;
-        ask(channel.map_err(|error| ClientError::Unavailable(error.to_string()))?)
-            .await
-            .map(Response::into_inner)
-            .map_err(|status| match status.code() {
-                Code::FailedPrecondition | Code::PermissionDenied => ClientError::Failed(describe(&status)),
-                Code::Unimplemented => ClientError::Failed(format!("{leader} is too old for this: upgrade it")),
-                _ => ClientError::Unavailable(format!("{leader}: {}", describe(&status))),
-            })
-    };
-    let answer = tokio::time::timeout(CHANGE_TIMEOUT + time_for_slow_disks(views), asked).await;
-    answer.unwrap_or_else(|_| Err(ClientError::Unavailable(format!("{leader} does not answer"))))
 }
 
 /// Says why no leader was found.

@@ -1,10 +1,8 @@
 //! Calls to the leader for fsck, gc, backup and restore, as plain gRPC. They are retried while the leader changes, or
 //! is busy with another such call.
 
-use crate::admin::{NodeView, cluster_status, leader_of, no_leader};
 use crate::config::MetaConfig;
-use crate::renewal;
-use crate::transport::channel::describe;
+use crate::leader::Leader;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
@@ -14,11 +12,9 @@ use holdfast_proto::pb::upkeep_client::UpkeepClient;
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status, Streaming};
 
-const PAUSE: Duration = Duration::from_millis(200);
 /// Steps of a restore without a reply: the leader applies one, syncs one, and receives two.
 const STEPS_MAX: usize = 4;
 /// Maximum number of inodes in one request for paths.
@@ -32,10 +28,6 @@ pub struct Upkeep {
     /// How long a call is retried.
     pub patience: Duration,
 }
-
-/// The connection to the leader, kept from one step of a long work to the next.
-#[derive(Debug, Default)]
-struct Kept(Option<UpkeepClient<Channel>>);
 
 impl Upkeep {
     /// Checks the volume's metadata. Returns all problems.
@@ -106,15 +98,7 @@ impl Upkeep {
     /// # Errors
     /// No leader answers, or it refuses.
     pub async fn restore_volume(&self, step: pb::RestoreVolumeOp) -> Result<pb::RestoreVolumeReply, ClientError> {
-        self.restore_step(&mut Kept::default(), &step).await
-    }
-
-    async fn restore_step(
-        &self,
-        kept: &mut Kept,
-        step: &pb::RestoreVolumeOp,
-    ) -> Result<pb::RestoreVolumeReply, ClientError> {
-        self.ask_on(kept, async |mut client: UpkeepClient<Channel>| client.restore_volume(step.clone()).await).await
+        restore_step(&mut self.leader(), &step).await
     }
 
     /// Removes a volume from the cluster. An empty `uuid` removes only what an interrupted restore has left.
@@ -130,12 +114,12 @@ impl Upkeep {
     /// # Errors
     /// As `remove_volume`.
     pub async fn remove_volume_showing(&self, name: &str, uuid: &Bytes, show: impl Fn()) -> Result<(), ClientError> {
-        let mut kept = Kept::default();
+        let mut leader = self.leader();
         let mut step =
             pb::RemoveVolumeOp { name: name.to_owned(), uuid: uuid.clone(), after: Bytes::new(), checks_owner: true };
         loop {
             let ask = async |mut client: UpkeepClient<Channel>| client.remove_volume(step.clone()).await;
-            let reply = self.ask_on(&mut kept, ask).await?;
+            let reply = ask_on(&mut leader, ask).await?;
             show();
             if reply.is_done {
                 return Ok(());
@@ -156,51 +140,37 @@ impl Upkeep {
         &self,
         call: impl AsyncFn(UpkeepClient<Channel>) -> Result<Response<R>, Status>,
     ) -> Result<R, ClientError> {
-        self.ask_on(&mut Kept::default(), call).await
+        ask_on(&mut self.leader(), call).await
     }
 
-    /// A connection is kept only after an answer, so each retry looks for the leader again.
-    async fn ask_on<R>(
-        &self,
-        kept: &mut Kept,
-        call: impl AsyncFn(UpkeepClient<Channel>) -> Result<Response<R>, Status>,
-    ) -> Result<R, ClientError> {
-        let deadline = Instant::now() + self.patience;
-        loop {
-            let client = match kept.0.take() {
-                Some(client) => Ok(client),
-                None => self.connect(&cluster_status(&self.config).await).await,
-            };
-            let why = match client {
-                Ok(client) => match call(client.clone()).await {
-                    Ok(answer) => {
-                        kept.0 = Some(client);
-                        return Ok(answer.into_inner());
-                    }
-                    Err(status) if is_final(status.code()) => {
-                        return Err(ClientError::Failed(format!("metadata: {}", describe(&status))));
-                    }
-                    Err(status) => describe(&status),
-                },
-                Err(why) => why,
-            };
-            if Instant::now() + PAUSE >= deadline {
-                return Err(ClientError::Unavailable(why));
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
+    fn leader(&self) -> Leader<'_> {
+        Leader::for_long_calls(&self.config, self.patience)
     }
+}
 
-    async fn connect(&self, views: &[NodeView]) -> Result<UpkeepClient<Channel>, String> {
-        let is_leader = |view: &&NodeView| {
-            leader_of(views).is_some_and(|leader| view.status.as_ref().is_ok_and(|status| status.id == leader.id))
-        };
-        let Some(view) = views.iter().find(is_leader) else { return Err(no_leader(views)) };
-        let channel = renewal::connect(&view.addr, &self.config).await.map_err(|error| error.to_string())?;
-        Ok(UpkeepClient::new(channel)
-            .max_decoding_message_size(UPKEEP_MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(UPKEEP_MESSAGE_BYTES_MAX))
-    }
+fn client_on(channel: Channel) -> UpkeepClient<Channel> {
+    UpkeepClient::new(channel)
+        .max_decoding_message_size(UPKEEP_MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(UPKEEP_MESSAGE_BYTES_MAX)
+}
+
+async fn ask_on<R>(
+    leader: &mut Leader<'_>,
+    call: impl AsyncFn(UpkeepClient<Channel>) -> Result<Response<R>, Status>,
+) -> Result<R, ClientError> {
+    // In this service, a node of 0.9 says by FailedPrecondition that it does not lead any more.
+    let as_retry = |status: Status| match status.code() {
+        Code::FailedPrecondition => Status::unavailable(status.message()),
+        _ => status,
+    };
+    leader.call(async |channel| call(client_on(channel)).await.map_err(as_retry)).await
+}
+
+async fn restore_step(
+    leader: &mut Leader<'_>,
+    step: &pb::RestoreVolumeOp,
+) -> Result<pb::RestoreVolumeReply, ClientError> {
+    ask_on(leader, async |mut client: UpkeepClient<Channel>| client.restore_volume(step.clone()).await).await
 }
 
 type Attempt = JoinHandle<Result<Response<pb::RestoreVolumeReply>, Status>>;
@@ -208,14 +178,13 @@ type Attempt = JoinHandle<Result<Response<pb::RestoreVolumeReply>, Status>>;
 /// Sends the steps of a restore or a load, each while earlier ones are applied. Nodes refuse a step that comes too
 /// early and ignore a repeated one, so a first attempt that fails in any way is repeated in its turn.
 pub struct Restoring<'a> {
-    upkeep: &'a Upkeep,
-    kept: Kept,
+    leader: Leader<'a>,
     under_way: VecDeque<(pb::RestoreVolumeOp, Option<Attempt>)>,
 }
 
 impl Restoring<'_> {
     pub fn new(upkeep: &Upkeep) -> Restoring<'_> {
-        Restoring { upkeep, kept: Kept::default(), under_way: VecDeque::new() }
+        Restoring { leader: upkeep.leader(), under_way: VecDeque::new() }
     }
 
     /// Begins a step. If it has to wait for the oldest one, it returns that reply.
@@ -223,10 +192,14 @@ impl Restoring<'_> {
     /// # Errors
     /// As `Upkeep::restore_volume`, for the oldest step.
     pub async fn send(&mut self, step: pb::RestoreVolumeOp) -> Result<Option<pb::RestoreVolumeReply>, ClientError> {
-        let attempt = self.kept.attempt(&step);
+        let attempt = begin(&self.leader, &step);
         self.under_way.push_back((step, attempt));
         // The first step finds the leader.
-        if self.kept.0.is_none() || self.under_way.len() >= STEPS_MAX { self.finish().await } else { Ok(None) }
+        if self.leader.channel().is_none() || self.under_way.len() >= STEPS_MAX {
+            self.finish().await
+        } else {
+            Ok(None)
+        }
     }
 
     /// Waits for all steps that were sent, and returns the replies that `send` has not.
@@ -251,32 +224,15 @@ impl Restoring<'_> {
         }
         // All later steps have come too early.
         self.under_way.iter_mut().filter_map(|(_, attempt)| attempt.take()).for_each(|attempt| attempt.abort());
-        let reply = self.upkeep.restore_step(&mut self.kept, &step).await?;
-        self.under_way.iter_mut().for_each(|(step, attempt)| *attempt = self.kept.attempt(step));
+        let reply = restore_step(&mut self.leader, &step).await?;
+        self.under_way.iter_mut().for_each(|(step, attempt)| *attempt = begin(&self.leader, step));
         Ok(Some(reply))
     }
 }
 
-impl Kept {
-    fn attempt(&self, step: &pb::RestoreVolumeOp) -> Option<Attempt> {
-        let (mut client, step) = (self.0.clone()?, step.clone());
-        Some(task::spawn(async move { client.restore_volume(step).await }))
-    }
-}
-
-/// Whether a retry would get the same answer.
-fn is_final(code: Code) -> bool {
-    use Code::{Internal, InvalidArgument, OutOfRange, PermissionDenied, Unimplemented};
-    matches!(code, Internal | Unimplemented | InvalidArgument | OutOfRange | PermissionDenied)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_what_would_not_change_is_final() {
-        assert!(is_final(Code::Internal) && is_final(Code::Unimplemented) && is_final(Code::PermissionDenied));
-        assert!(![Code::FailedPrecondition, Code::ResourceExhausted, Code::Unavailable].into_iter().any(is_final));
-    }
+/// Sends a step without waiting for its reply. None: the leader is not known yet.
+fn begin(leader: &Leader<'_>, step: &pb::RestoreVolumeOp) -> Option<Attempt> {
+    let mut client = client_on(leader.channel()?);
+    let step = step.clone();
+    Some(task::spawn(async move { client.restore_volume(step).await }))
 }

@@ -303,9 +303,6 @@ impl Server {
         crash_point(Point::TakeOverServed);
         let version = holdfast_proto::version::BUILD;
         tracing::info!(dir = %config.dir.printable(), meta = %config.source, version, "taken over");
-        // Version 0.8 leaves no last known state.
-        let vfs = layers.vfs.clone();
-        task::spawn(async move { vfs.learn_root().await });
         Ok((Volume::taken_over(layers), mounted))
     }
 

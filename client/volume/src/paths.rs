@@ -1,8 +1,8 @@
-//! What a volume does with paths. On a mount, the kernel does this part.
+//! The calls of the library that take paths: their spelling, and their errors as the system calls have them.
 
+use crate::layers::paths::{Paths, TRIES_MAX};
 use crate::{Errno, Error, Metadata, ReadDir, Result, Volume};
 use bytes::Bytes;
-use holdfast_common::error::ClientError;
 use holdfast_common::{HasIno, Ino};
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_vfs::path::{self, Follow};
@@ -11,12 +11,6 @@ use holdfast_vfs::{AskedMode, NameInDir, RequestContext};
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
-
-/// How often a path is followed again, because somebody has replaced what it led to.
-const TRIES_MAX: u32 = 16;
-/// Pause while the volume has too many clones under way.
-const BUSY_PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) fn bytes(path: &Path) -> &[u8] {
     path.as_os_str().as_bytes()
@@ -74,25 +68,14 @@ impl Volume {
     pub async fn create_dir(&self, path: impl AsRef<Path>) -> Result<()> {
         match self.last_name(path.as_ref()).await {
             Err(Error::Refused(Errno::Inval)) => self.metadata(path).await.and(Err(Errno::Exist.into())),
-            at => self.make_dir(at?).await,
+            at => Ok(self.paths()?.create_dir(at?, self.dir_mode()).await.map(drop)?),
         }
     }
 
     /// Makes a directory and those above it, as far as they are missing.
     pub async fn create_dir_all(&self, path: impl AsRef<Path>) -> Result<()> {
         let names = path::names(bytes(path.as_ref()));
-        let mut parent = self.find_dir(&[]).await?;
-        for (count, name) in (1..).zip(&names) {
-            parent = match self.find_dir(&names[..count]).await {
-                Err(Error::Refused(Errno::NoEnt)) => {
-                    match self.make_dir(NameInDir { parent, name: name.clone() }).await {
-                        Ok(()) | Err(Error::Refused(Errno::Exist)) => self.find_dir(&names[..count]).await?,
-                        Err(error) => return Err(error),
-                    }
-                }
-                found => found?,
-            };
-        }
+        self.paths()?.ensure_dirs(self.vfs().root(), &names, Follow::All, self.dir_mode()).await?;
         Ok(())
     }
 
@@ -105,7 +88,7 @@ impl Volume {
     /// Removes an empty directory.
     pub async fn remove_dir(&self, path: impl AsRef<Path>) -> Result<()> {
         let at = self.existing_name(path.as_ref()).await?;
-        Ok(self.vfs().rmdir(RequestContext::NONE, self.caller(), at.parent, at.name).await?)
+        Ok(self.paths()?.remove_dir(at).await?)
     }
 
     /// Removes a directory with all that is in it, or a snapshot. Follows no symbolic link in it.
@@ -114,13 +97,7 @@ impl Volume {
         if self.vfs().lookup(self.caller(), at.parent, at.name.clone()).await?.kind() != FileKind::Directory {
             return Err(Errno::NotDir.into());
         }
-        while !self
-            .parts()?
-            .0
-            .remove_tree(RequestContext::NONE, self.caller(), at.parent, at.name.clone())
-            .await?
-            .is_done
-        {}
+        self.paths()?.remove_all(at).await?;
         Ok(())
     }
 
@@ -148,7 +125,7 @@ impl Volume {
             return Err(Errno::NotDir.into());
         }
         let (from, to) = (self.existing_name(from).await?, self.last_name(to).await?);
-        Ok(self.vfs().rename(RequestContext::NONE, self.caller(), from, to, flags, None).await?)
+        Ok(self.paths()?.rename(from, to, flags).await?)
     }
 
     /// Gives a file one more name.
@@ -192,32 +169,28 @@ impl Volume {
     }
 
     async fn copy_tree(&self, from: &Path, to: &Path, read_only: bool) -> Result<u64> {
-        let (source, at) = (self.find(from, Follow::All).await?, self.last_name(to).await?);
-        let (op, mut id) = (pb::BeginCloneOp { ino: source.ino, parent: at.parent.get(), name: at.name, read_only }, 0);
-        loop {
-            match self.parts()?.0.clone_tree(RequestContext::NONE, self.caller(), op.clone(), id).await {
-                Ok(step) if step.is_whole => return Ok(step.count),
-                Ok(step) => id = step.id,
-                Err(ClientError::Refused(Errno::Busy)) if id == 0 => tokio::time::sleep(BUSY_PAUSE).await,
-                Err(error) => return Err(error.into()),
-            }
-        }
+        let source = self.find(from, Follow::All).await?;
+        let at = self.last_name(to).await?;
+        Ok(self.paths()?.clone_tree(source.ino(), at, read_only).await?.count)
     }
 
-    async fn make_dir(&self, at: NameInDir) -> Result<()> {
-        let mode = AskedMode { mode: 0o777, umask: self.umask() };
-        Ok(self.vfs().mkdir(RequestContext::NONE, self.caller(), at.parent, at.name, mode).await.map(drop)?)
+    fn paths(&self) -> Result<Paths<'_>> {
+        let (vfs, caller) = self.parts()?;
+        Ok(Paths::new(vfs, caller))
+    }
+
+    fn dir_mode(&self) -> AskedMode {
+        AskedMode { mode: 0o777, umask: self.umask() }
     }
 
     pub(crate) async fn find(&self, path: &Path, follow: Follow) -> Result<pb::Attr> {
-        let ((vfs, caller), names) = (self.parts()?, path::names(bytes(path)));
-        let found = while_stale(|| async { Ok(vfs.find(caller, vfs.root(), &names, follow).await?) }).await?;
+        let names = path::names(bytes(path));
+        let found = self.paths()?.find(self.vfs().root(), &names, follow).await?;
         if names_a_dir(path) && found.kind() != FileKind::Directory { Err(Errno::NotDir.into()) } else { Ok(found) }
     }
 
     async fn find_dir(&self, names: &[Bytes]) -> Result<Ino> {
-        let (vfs, caller) = self.parts()?;
-        while_stale(|| async { Ok(vfs.find_dir(caller, vfs.root(), names, Follow::All).await?) }).await
+        Ok(self.paths()?.find_dir(self.vfs().root(), names, Follow::All).await?)
     }
 
     /// The last name of a path, with its directory.

@@ -184,7 +184,6 @@ impl Worst {
             Ask::OwnQuotas(ask) => ask.ino = heavy,
             Ask::Who(ask) => ask.ino = heavy,
             Ask::ReadSlices(ask) => (ask.ino, ask.to, ask.ahead) = (heavy, u64::MAX, u64::MAX),
-            Ask::Lseek(ask) => (ask.ino, ask.offset) = (heavy, 150),
             Ask::Owned(ask) => ask.ino = dir,
             Ask::Totals(ask) => (ask.ino, ask.after) = (dir, vec![dir; MOVE_DEPTH_MAX]),
             Ask::Changes(ask) => (ask.root, ask.from_oldest) = (dir, true),

@@ -209,7 +209,6 @@ generators! { ASKS, blank_asks, Ask:
     OwnQuotas => |d| pb::OwnQuotasQuery { ino: d.ino() },
     Who => |d| pb::WhoQuery { ino: d.with(kind::LOCK), ..Default::default() },
     ReadSlices => |d| pb::ReadSlicesQuery { ino: d.file(), to: 1000, ..Default::default() },
-    Lseek => |d| pb::LseekQuery { ino: d.file(), offset: 0, hole: d.one_in(2) },
     DeletedSlices => |_| pb::DeletedSlicesQuery { count_max: 100, ..Default::default() },
     Inline => |_| pb::InlineQuery { after: None, bytes_max: 1 << 16 },
     Owned => |d| pb::OwnedQuery { ino: d.such(|inode| inode.owner != 0), after: 0 },

@@ -28,7 +28,6 @@ pub fn of_query(ask: &Ask, verdict: &Verdict) -> Depends {
         Ask::GetXattr(ask) => ask.ino,
         Ask::ListXattr(ask) => ask.ino,
         Ask::ReadSlices(ask) => ask.ino,
-        Ask::Lseek(ask) => ask.ino,
         Ask::GetLock(ask) => ask.ino,
         Ask::LockWait(ask) => ask.ino,
         // No lease covers settings and sums.

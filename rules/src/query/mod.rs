@@ -35,7 +35,6 @@ mod listings;
 mod lock_wait;
 mod lookup;
 pub mod losses;
-mod lseek;
 mod occupants;
 mod open;
 mod orphan_use;
@@ -149,7 +148,6 @@ fn ask(kv: &dyn KvRead, query: &pb::Query, unseal: Unseal<'_>) -> Ruling<Vec<u8>
         Ask::Statfs(query) => statfs::answer(&view, creds, query)?.encode_to_vec(),
         Ask::ReadSlices(query) => read_slices::answer(&view, query)?.encode_to_vec(),
         Ask::OrphanUse(query) => orphan_use::answer(&view, query)?.encode_to_vec(),
-        Ask::Lseek(query) => lseek::answer(&view, query)?.encode_to_vec(),
         Ask::DeletedSlices(query) => deleted_slices::answer(&view, query)?.encode_to_vec(),
         Ask::Inline(query) => inline::answer(&view, query)?.encode_to_vec(),
         Ask::ScanSlices(query) => scan_slices::answer(&view, query)?.encode_to_vec(),

@@ -150,7 +150,6 @@ fn subject(ask: &Ask) -> Option<u64> {
         Ask::GetXattr(ask) => Some(ask.ino),
         Ask::ListXattr(ask) => Some(ask.ino),
         Ask::ReadSlices(ask) => Some(ask.ino),
-        Ask::Lseek(ask) => Some(ask.ino),
         Ask::OrphanUse(ask) => Some(ask.ino),
         Ask::GetLock(ask) => Some(ask.ino),
         _ => None,

@@ -203,6 +203,18 @@ fn a_cluster_of_version_0_9_opens_whole_and_is_raised() {
 }
 
 #[test]
+fn a_command_of_an_administrator_before_the_last_release_is_refused() {
+    let cluster = shared::cluster();
+    let list_access = |level: u32| {
+        let mut command = Command::new(process::bin("holdfast"));
+        command.args(["access", "list", &cluster.meta("")]).env(holdfast_proto::faults::AS_RELEASED, level.to_string());
+        process::run(command)
+    };
+    list_access(FLOOR).ok("the release before");
+    list_access(FLOOR - 1).refused(1, "this client has version 0.8");
+}
+
+#[test]
 fn a_client_before_the_last_release_is_refused_with_both_versions() {
     let cluster = shared::cluster();
     let addr = cluster.node(cluster.leader()).addr();

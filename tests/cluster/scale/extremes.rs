@@ -9,8 +9,7 @@ use holdfast_meta::config::MetaConfig;
 use holdfast_meta::url::MetaUrl;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::limits::{
-    CHUNK_BYTES, COMMIT_SLICES_MAX, COPY_BYTES_MAX, FILE_BYTES_MAX, LOCK_LAST_BYTE, READDIR_BYTES_MAX,
-    XATTR_VALUE_BYTES_MAX,
+    CHUNK_BYTES, COMMIT_SLICES_MAX, COPY_BYTES_MAX, FILE_BYTES_MAX, READDIR_BYTES_MAX, XATTR_VALUE_BYTES_MAX,
 };
 use holdfast_proto::{ROOT_INO, pb};
 use holdfast_tests::cluster::Cluster;
@@ -177,8 +176,9 @@ impl ExtremeClient {
                 self.client.query(creds, ask).await.map(|_| None)
             }
             _ => {
-                let offset = self.random.random_range(0..LOCK_LAST_BYTE);
-                self.client.query(creds, pb::LseekQuery { ino, offset, hole: false }).await.map(|_| None)
+                let from = self.random.random_range(0..FILE_BYTES_MAX);
+                let ask = pb::ReadSlicesQuery { ino, from, to: FILE_BYTES_MAX, ahead: FILE_BYTES_MAX };
+                self.client.query(creds, ask).await.map(|_| None)
             }
         }
     }

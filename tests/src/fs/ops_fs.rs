@@ -346,12 +346,13 @@ impl Fs for OpsFs {
     }
 
     fn seek(&self, path: &str, offset: u64, whence: i32) -> Result<u64> {
-        let (ino, hole) = (self.opened(path, false)?.ino, whence == libc::SEEK_HOLE);
-        let mut reply = pb::LseekReply { offset, found: false };
-        while !reply.found {
-            reply = self.query(pb::LseekQuery { ino, offset: reply.offset, hole })?;
-        }
-        Ok(reply.offset)
+        let file = self.data.open(&self.opened(path, false)?);
+        let seek = if whence == libc::SEEK_HOLE { holdfast_data::Seek::Hole } else { holdfast_data::Seek::Data };
+        runtime().block_on(async {
+            let found = self.data.seek(&file, offset, seek).await;
+            self.data.release(file).await;
+            found.map_err(errno)
+        })
     }
 
     fn lock(&self, owner: u64, path: &str, lock: Lock) -> Result<()> {

@@ -21,9 +21,8 @@ use holdfast_blocks::object::{self, ObjectError};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
 use holdfast_daemon::key_ring::KeyRing;
+use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
-use holdfast_meta::{MetaApi, MetaClient};
-use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_volume::layers::owner::Claims;
 use std::path::PathBuf;
@@ -67,11 +66,6 @@ pub async fn create(
     refuse_existing(&meta, name).await?;
     let mut settings = new_settings(name, options, operator)?;
     settings.backup_key = backup_key;
-    if options.encrypt_key.is_some() && backup_key.is_none() && !Feature::DerivedKeys.is_at(meta.level()) {
-        let why = "nothing was changed: the backups of an encrypted volume are encrypted only from feature level 8 on: \
-                   try again an hour after all nodes have version 0.9";
-        return Err(ClientError::Failed(why.to_owned()));
-    }
     sharing::check_known_folder(&meta, &settings).await?;
     prove_new(&mut settings, options.harmful_rules, operator).await?;
     place::tune(&mut settings).await;
@@ -175,10 +169,8 @@ async fn prove_backups(settings: &pb::VolumeSettings, operator: &dyn Operator) -
     let large = store.put(&key, vec![0x5a; BACKUP_OBJECT_BYTES].into()).await;
     let deleted = store.delete(&key).await;
     match large {
-        Err(error) if error.is_too_large() => operator.remark(
-            "note: the store or its proxy refuses objects of 9 MiB, so large backups are stored in segments, which \
-             needs version 0.6 or later",
-        ),
+        Err(error) if error.is_too_large() => operator
+            .remark("note: the store or its proxy refuses objects of 9 MiB, so large backups are stored in segments"),
         Err(error) => operator.remark(&format!("warning: backups will fail unless objects may have 9 MiB: {error}")),
         Ok(()) => {}
     }

@@ -2,7 +2,6 @@
 
 use crate::Operator;
 use crate::history::backup::moving;
-use crate::volume::levels::require;
 use crate::volume::storage::Folder;
 use crate::volume::storage::credentials::{StoreOptions, gather, warn_if_they_end};
 use crate::volume::storage::{HarmfulRules, compressed, names, place, read_bucket, relocate, try_store};
@@ -16,7 +15,6 @@ use holdfast_daemon::printable::AsPrintable;
 use holdfast_meta::client::explain_volume;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::{MetaClient, own_creds};
-use holdfast_proto::features::Feature;
 use holdfast_proto::limits::SCHEDULES_MAX;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_volume::layers::limits;
@@ -97,11 +95,7 @@ pub async fn reconfigure(
     {
         return Ok(current);
     }
-    if options.trash_bytes_max.is_some() {
-        require(&meta, Feature::TrashLimit, "--trash-size")?;
-    }
     if let Some(schedule) = options.snapshot_schedule.as_ref().filter(|schedule| schedule.every_s > 0) {
-        require(&meta, Feature::SnapshotSchedules, "--snapshot-every")?;
         Box::pin(check_directory(config.clone(), name, &schedule.path)).await?;
     }
     if options.bucket.is_some() {

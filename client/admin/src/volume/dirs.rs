@@ -1,25 +1,24 @@
-//! Steps on the directories of a volume that snapshots and clones need, beside those of `Tree`.
+//! `Paths` for the directories that Holdfast itself makes: their names are text, and their caller is root.
 
 use super::tree::Tree;
 use bytes::Bytes;
+use futures::TryStreamExt;
+use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::own_creds;
-use holdfast_meta::pages::Pages;
 use holdfast_proto::{FsErrno, Op, pb};
-use holdfast_vfs::{Caller, RequestContext};
-use std::time::Duration;
-
-const PAGE_BYTES: u32 = 64 << 10;
-/// Pause while the volume has too many clones under way.
-const BUSY_PAUSE: Duration = Duration::from_millis(100);
-/// renameat2(2)
-const NOREPLACE: u32 = 1;
+use holdfast_vfs::NameInDir;
+use rustix::fs::RenameFlags;
 
 /// A name in a directory.
 pub type Place<'a> = (u64, &'a str);
 
 pub fn wire(name: &str) -> Bytes {
     Bytes::copy_from_slice(name.as_bytes())
+}
+
+fn at((parent, name): Place<'_>) -> NameInDir {
+    NameInDir { parent: Ino::new(parent), name: wire(name) }
 }
 
 /// None for this refusal.
@@ -34,16 +33,13 @@ pub async fn change<O: Op>(tree: &Tree, op: O) -> Result<(), ClientError> {
     tree.meta.mutate(&own_creds(), op).await.map(drop)
 }
 
-/// Makes a directory if it is missing. ENOTDIR: something else has its name.
-pub async fn make(tree: &Tree, place @ (parent, name): Place<'_>, mode: u32) -> Result<u64, ClientError> {
-    unless(FsErrno::Exist, change(tree, pb::MkdirOp { parent, name: wire(name), mode, umask: 0 }).await)?;
-    let found = lookup(tree, place).await?.ok_or(FsErrno::NoEnt)?;
-    if found.kind() == pb::FileKind::Directory { Ok(found.ino) } else { Err(FsErrno::NotDir.into()) }
+/// Makes a directory. EEXIST: the name is taken.
+pub(crate) async fn create(tree: &Tree, place: Place<'_>, mode: u32) -> Result<u64, ClientError> {
+    Ok(tree.paths().create_dir(at(place), mode.into()).await?.ino)
 }
 
-pub async fn lookup(tree: &Tree, (parent, name): Place<'_>) -> Result<Option<pb::Attr>, ClientError> {
-    let found = tree.meta.query(&own_creds(), pb::LookupQuery { parent, name: wire(name) }).await;
-    Ok(unless(FsErrno::NoEnt, found)?.and_then(|found| found.reply.attr))
+pub async fn lookup(tree: &Tree, place: Place<'_>) -> Result<Option<pb::Attr>, ClientError> {
+    tree.paths().lookup(at(place)).await
 }
 
 /// The entries of a directory whose names are text.
@@ -57,37 +53,36 @@ pub async fn list_some(
     ino: u64,
     is_wanted: &(dyn Fn(&str, &pb::Attr) -> bool + Sync),
 ) -> Result<Vec<(String, pb::Attr)>, ClientError> {
-    let (mut found, mut pages) = (Vec::new(), Pages::new(ino, PAGE_BYTES, true));
-    let named = |entry: &pb::DirEntry| Some((String::from_utf8(entry.name.to_vec()).ok()?, entry.attr?));
-    while !pages.is_over() {
-        let page = pages.next(tree.volume.layers().vfs.meta(), &own_creds()).await?;
-        found.extend(page.iter().filter_map(named).filter(|(name, attr)| is_wanted(name, attr)));
+    let mut entries = tree.paths().entries(Ino::new(ino), true);
+    let mut found = Vec::new();
+    while let Some(entry) = entries.try_next().await? {
+        if let Ok(name) = str::from_utf8(&entry.name)
+            && let Some(attr) = entry.attr
+            && is_wanted(name, &attr)
+        {
+            found.push((name.to_owned(), attr));
+        }
     }
     Ok(found)
 }
 
-/// Clones a directory. EEXIST: the name is taken.
-pub async fn clone(tree: &Tree, ino: u64, (parent, name): Place<'_>, read_only: bool) -> Result<u64, ClientError> {
-    let (op, mut id) = (pb::BeginCloneOp { ino, parent, name: wire(name), read_only }, 0);
-    loop {
-        match unless(
-            FsErrno::Busy,
-            tree.volume.layers().vfs.clone_tree(RequestContext::NONE, Caller::ROOT, op.clone(), id).await,
-        )? {
-            Some(reply) if reply.is_whole => return Ok(reply.id),
-            Some(reply) => id = reply.id,
-            None => tokio::time::sleep(BUSY_PAUSE).await,
-        }
-    }
+/// Clones a directory, and returns the top of the copy. EEXIST: the name is taken.
+pub async fn clone(tree: &Tree, ino: u64, place: Place<'_>, read_only: bool) -> Result<u64, ClientError> {
+    Ok(tree.paths().clone_tree(Ino::new(ino), at(place), read_only).await?.id)
 }
 
 /// EEXIST: the new name is taken.
-pub async fn rename(tree: &Tree, (parent, name): Place<'_>, (new_parent, to): Place<'_>) -> Result<(), ClientError> {
-    change(
-        tree,
-        pb::RenameOp { parent, name: wire(name), new_parent, new_name: wire(to), flags: NOREPLACE, condition: None },
-    )
-    .await
+pub async fn rename(tree: &Tree, from: Place<'_>, to: Place<'_>) -> Result<(), ClientError> {
+    tree.paths().rename(at(from), at(to), RenameFlags::NOREPLACE.bits()).await
+}
+
+pub(crate) async fn exchange(tree: &Tree, one: Place<'_>, other: Place<'_>) -> Result<(), ClientError> {
+    tree.paths().rename(at(one), at(other), RenameFlags::EXCHANGE.bits()).await
+}
+
+/// ENOTEMPTY, ENOTDIR.
+pub async fn remove_empty(tree: &Tree, place: Place<'_>) -> Result<(), ClientError> {
+    tree.paths().remove_dir(at(place)).await
 }
 
 /// It is no error if the snapshot is gone. EINVAL: this is no snapshot.

@@ -7,7 +7,6 @@ use holdfast_common::error::ClientError;
 use holdfast_daemon::{random, token};
 use holdfast_meta::token::Token;
 use holdfast_meta::{MetaApi, own_creds};
-use holdfast_proto::features::Feature;
 use holdfast_proto::limits::{TOKEN_INODES_DEFAULT, TOKENS_MAX};
 use holdfast_proto::{FsErrno, ROOT_INO, pb};
 use rustls::pki_types::CertificateDer;
@@ -123,9 +122,6 @@ async fn proxies_of(tree: &Tree) -> Result<Vec<String>, ClientError> {
 pub async fn create(tree: &Tree, request: Request, operator: &dyn Operator) -> Result<(Token, pb::Token), ClientError> {
     let Request { dir, lifetime_s, writes, label, metadata_bytes_max, user, proxies } = request;
     check_access(tree)?;
-    if !label.is_empty() && !Feature::TokenRates.is_at(tree.meta.level()) {
-        return failed("--label needs feature level 8: upgrade all nodes, and see `holdfast cluster status`");
-    }
     let Some(tls) = tree.meta.tls() else { return failed("tokens need TLS, which `holdfast init` sets up") };
     if tree.settings.storage.as_ref().is_some_and(|storage| storage.options.contains_key(DATA_KEY)) {
         return Err(explain(FsErrno::OpNotSupp.into()));

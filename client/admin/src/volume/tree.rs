@@ -1,12 +1,12 @@
 //! Directories of a volume for commands that have no mount: find, make and remove them, and set their quotas.
 
+use super::dirs::unless;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::config::MetaConfig;
-use holdfast_meta::pages::Pages;
 use holdfast_meta::walk::Search;
 use holdfast_meta::{MetaApi, MetaClient, Notice, own_creds};
 use holdfast_proto::account::Account;
@@ -15,7 +15,8 @@ use holdfast_proto::pb::{self, FileKind, ListingDetail, push::Event};
 use holdfast_proto::{FsErrno, ROOT_INO};
 use holdfast_rules::apply::trash;
 use holdfast_vfs::path::{Follow, names};
-use holdfast_vfs::{Caller, RequestContext};
+use holdfast_vfs::{Caller, NameInDir};
+use holdfast_volume::layers::paths::Paths;
 use holdfast_volume::layers::{Purpose, Setup};
 use holdfast_volume::{Error, Volume};
 use std::ffi::OsStr;
@@ -26,8 +27,6 @@ use std::time::Duration;
 
 /// Batches of inodes that join a quota at the same time.
 const JOINS_MAX: usize = 4;
-/// Size of a page of a directory.
-const PAGE_BYTES: u32 = 64 << 10;
 /// Pause between two looks at a quota that still counts.
 const COUNTING_PAUSE: Duration = Duration::from_millis(100);
 
@@ -36,15 +35,6 @@ pub struct Tree {
     pub meta: Arc<MetaClient>,
     pub settings: pb::VolumeSettings,
     pub volume: Volume,
-}
-
-fn is(error: &ClientError, errno: FsErrno) -> bool {
-    *error == ClientError::Refused(errno)
-}
-
-/// Takes a refusal as success: somebody else has done it.
-fn unless(errno: FsErrno, done: Result<(), ClientError>) -> Result<(), ClientError> {
-    done.or_else(|error| if is(&error, errno) { Ok(()) } else { Err(error) })
 }
 
 impl Tree {
@@ -88,9 +78,9 @@ impl Tree {
         Ok(self.meta.mutate(&own_creds(), op).await?.reply)
     }
 
-    async fn lookup(&self, parent: u64, name: &Bytes) -> Result<pb::Attr, ClientError> {
-        let ask = pb::LookupQuery { parent, name: name.clone() };
-        Ok(self.meta.query(&own_creds(), ask).await?.reply.attr.unwrap_or_default())
+    /// The volume as root sees it.
+    pub fn paths(&self) -> Paths<'_> {
+        Paths::new(&self.volume.layers().vfs, Caller::ROOT)
     }
 
     /// The directory at a path.
@@ -98,8 +88,7 @@ impl Tree {
     /// # Errors
     /// ENOENT, ENOTDIR.
     pub async fn find(&self, path: &str) -> Result<u64, ClientError> {
-        let vfs = &self.volume.layers().vfs;
-        Ok(vfs.find_dir(Caller::ROOT, Ino::ROOT, &names(path), Follow::None).await?.get())
+        Ok(self.paths().find_dir(Ino::ROOT, &names(path), Follow::None).await?.get())
     }
 
     /// The same from the directory that this client is granted.
@@ -107,8 +96,8 @@ impl Tree {
     /// # Errors
     /// ENOENT, ENOTDIR.
     pub async fn find_granted(&self, path: &str) -> Result<u64, ClientError> {
-        let vfs = &self.volume.layers().vfs;
-        Ok(vfs.find_dir(Caller::ROOT, vfs.root(), &names(path), Follow::None).await?.get())
+        let granted = self.volume.layers().vfs.root();
+        Ok(self.paths().find_dir(granted, &names(path), Follow::None).await?.get())
     }
 
     /// The path of a directory, from the one that this client is granted. It lists each directory on the way.
@@ -136,24 +125,11 @@ impl Tree {
     /// # Errors
     /// ENOTDIR, ENOSPC.
     pub async fn make_dirs(&self, path: &str, mode: u32) -> Result<(u64, bool), ClientError> {
-        let (mut ino, mut is_new) = (ROOT_INO, false);
-        let count = names(path).len();
-        for (index, name) in names(path).into_iter().enumerate() {
-            // The umask of nobody: the mode is what was asked for.
-            let mode = if index + 1 == count { mode } else { 0o755 };
-            let made = self.do_it(pb::MkdirOp { parent: ino, name: name.clone(), mode, umask: 0 }).await;
-            let attr;
-            (attr, is_new) = match made {
-                Ok(reply) => (reply.attr.unwrap_or_default(), true),
-                Err(error) if is(&error, FsErrno::Exist) => (self.lookup(ino, &name).await?, false),
-                Err(error) => return Err(error),
-            };
-            if attr.kind() != FileKind::Directory {
-                return Err(FsErrno::NotDir.into());
-            }
-            ino = attr.ino;
-        }
-        Ok((ino, is_new))
+        let mut above = names(path);
+        let Some(name) = above.pop() else { return Ok((ROOT_INO, false)) };
+        let parent = self.paths().ensure_dirs(Ino::ROOT, &above, Follow::None, 0o755.into()).await?;
+        let (dir, is_new) = self.paths().ensure_dir(NameInDir { parent, name }, mode.into()).await?;
+        Ok((dir.ino, is_new))
     }
 
     /// Gives a directory its owner and group. Its mode is set again, because a change of owner may clear bits.
@@ -269,30 +245,21 @@ impl Tree {
         Ok(())
     }
 
-    /// None: the directory was removed.
-    async fn page(&self, dir: &mut Pages) -> Result<Option<Vec<pb::DirEntry>>, ClientError> {
-        match dir.next(self.volume.layers().vfs.meta(), &own_creds()).await {
-            Err(error) if is(&error, FsErrno::Stale) || is(&error, FsErrno::NoEnt) => Ok(None),
-            page => page.map(Some),
-        }
-    }
-
     /// Removes a directory with all that is in it. If it is interrupted, the next call goes on. It is no error if the
     /// directory is not there.
     ///
     /// # Errors
     /// The cluster does not answer.
     pub async fn remove(&self, path: &str) -> Result<(), ClientError> {
-        let above = path.trim_end_matches('/').rsplit_once('/').map_or("", |(above, _)| above);
-        let Some(name) = names(path).pop() else { return Err(FsErrno::Busy.into()) };
-        let found = async {
-            let parent = self.find(above).await?;
-            Ok((parent, self.lookup(parent, &name).await?))
-        };
-        match found.await {
-            Ok((parent, attr)) if attr.kind() == FileKind::Directory => self.remove_entry(parent, name).await.map(drop),
-            Ok(_) => Err(FsErrno::NotDir.into()),
-            Err(error) => unless(FsErrno::NoEnt, Err(error)),
+        let mut above = names(path);
+        let Some(name) = above.pop() else { return Err(FsErrno::Busy.into()) };
+        let parent = self.paths().find_dir(Ino::ROOT, &above, Follow::None).await;
+        let Some(parent) = unless(FsErrno::NoEnt, parent)? else { return Ok(()) };
+        let at = NameInDir { parent, name };
+        match self.paths().lookup(at.clone()).await? {
+            Some(attr) if attr.kind() == FileKind::Directory => self.paths().remove_all(at).await.map(drop),
+            Some(_) => Err(FsErrno::NotDir.into()),
+            None => Ok(()),
         }
     }
 
@@ -303,45 +270,26 @@ impl Tree {
     /// The cluster does not answer.
     pub(crate) async fn remove_with_quota(&self, ino: u64) -> Result<Option<u64>, ClientError> {
         let parent = match self.meta.query(&own_creds(), pb::GetattrQuery { ino }).await {
-            Err(error) if is(&error, FsErrno::Stale) => return Ok(None),
+            Err(ClientError::Refused(FsErrno::Stale)) => return Ok(None),
             found => found?.reply.attr.unwrap_or_default().parent,
         };
         // A removal from the trash would be for good.
         if trash::is_own(parent) {
             return Ok(None);
         }
-        unless(FsErrno::NoEnt, self.do_it(pb::SetQuotaOp { ino, limits: None }).await.map(drop))?;
+        unless(FsErrno::NoEnt, self.do_it(pb::SetQuotaOp { ino, limits: None }).await)?;
         let Some(name) = self.name_in(parent, ino).await? else { return Ok(None) };
-        self.remove_entry(parent, name).await.map(Some)
+        self.paths().remove_all(NameInDir { parent: Ino::new(parent), name }).await.map(Some)
     }
 
     async fn name_in(&self, parent: u64, ino: u64) -> Result<Option<Bytes>, ClientError> {
-        let mut pages = Pages::new(parent, PAGE_BYTES, false);
-        while !pages.is_over()
-            && let Some(page) = self.page(&mut pages).await?
-        {
-            if let Some(entry) = page.into_iter().find(|entry| entry.ino == ino) {
+        let mut entries = self.paths().entries(Ino::new(parent), false);
+        while let Some(entry) = entries.try_next().await? {
+            if entry.ino == ino {
                 return Ok(Some(entry.name));
             }
         }
         Ok(None)
-    }
-
-    /// Returns the number of files and directories that it has removed.
-    async fn remove_entry(&self, parent: u64, name: Bytes) -> Result<u64, ClientError> {
-        let vfs = &self.volume.layers().vfs;
-        let mut count = 0;
-        loop {
-            let step = vfs.remove_tree(RequestContext::NONE, Caller::ROOT, Ino::new(parent), name.clone());
-            let removed = match step.await {
-                Err(ClientError::Refused(FsErrno::Stale | FsErrno::NoEnt)) => return Ok(count),
-                removed => removed?,
-            };
-            count += removed.count;
-            if removed.is_done {
-                return Ok(count);
-            }
-        }
     }
 }
 

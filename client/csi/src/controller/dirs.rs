@@ -1,6 +1,6 @@
 //! Steps on the directories of a Holdfast volume: those of `holdfast_admin::dirs`, and the driver's own.
 
-pub(crate) use holdfast_admin::dirs::{Place, clone, list, lookup, make, remove_snapshot, rename, unless};
+pub(crate) use holdfast_admin::dirs::{Place, clone, list, lookup, remove_empty, rename, unless};
 
 use holdfast_admin::dirs::{change, wire};
 use holdfast_admin::tree::Tree;
@@ -18,11 +18,6 @@ const NOTE: &[u8] = b"trusted.holdfast.csi";
 pub(crate) async fn make_own(tree: &Tree, path: &str) -> Result<u64, ClientError> {
     tree.make_dirs(OWN, OWN_MODE).await?;
     Ok(tree.make_dirs(path, OWN_MODE).await?.0)
-}
-
-/// ENOTEMPTY.
-pub(crate) async fn remove_empty(tree: &Tree, (parent, name): Place<'_>) -> Result<(), ClientError> {
-    change(tree, pb::RmdirOp { parent, name: wire(name), remover: None }).await
 }
 
 pub async fn note(tree: &Tree, ino: u64) -> Result<Option<String>, ClientError> {

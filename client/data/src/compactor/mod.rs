@@ -34,7 +34,6 @@ use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::{Meta, own_creds};
-use holdfast_proto::features::Feature;
 use holdfast_proto::limits::{CHUNK_BYTES, PACK_PIECES_MAX};
 use holdfast_proto::packing::small_hole;
 use holdfast_proto::{SETTLED, pb};
@@ -179,8 +178,7 @@ impl Compactor {
         let after = Some(pb::PieceKey { ino: ino.get(), chunk: chunk_of(from), order });
         let ask = pb::ScanSlicesQuery { after, count_max: PAGE_PIECES, ino: ino.get(), ..Default::default() };
         let reply = self.meta.query(&own_creds(), ask).await?.reply;
-        let fills_holes = Feature::PackedHoles.is_at(self.meta.level());
-        let layout = Layout { block_bytes: self.config.block_bytes, fills_holes };
+        let layout = Layout { block_bytes: self.config.block_bytes, fills_holes: true };
         let Choice { pieces, next } = choose(reply, ino, effort, layout);
         if !pieces.is_empty() {
             self.rewrite_with(pieces.into_iter().map(|piece| vec![piece]).collect(), layout).await?;

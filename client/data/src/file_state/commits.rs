@@ -142,7 +142,7 @@ impl FileState {
             appended_at: batch.appended_at,
             found_version: found.version,
             written: time.map(|time| time.written),
-            is_seen: time.map(|time| time.is_seen).filter(|_| Feature::CommitCtimes.is_at(moment.level)),
+            is_seen: time.map(|time| time.is_seen),
             ..Default::default()
         };
         if self.has_history(batch, moment.level) {

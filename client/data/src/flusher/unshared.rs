@@ -15,7 +15,6 @@ use crate::file_state::Sharing;
 use crate::open_file::OpenFile;
 use holdfast_common::Ino;
 use holdfast_meta::own_creds;
-use holdfast_proto::features::Feature;
 use holdfast_proto::pb;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -44,9 +43,6 @@ impl Flusher {
 
     /// A removed file never gets a name again, so an unshared one stays unshared.
     async fn ask_for_sharing(&self, ino: Ino) -> Sharing {
-        if !Feature::OrphanUse.is_at(self.meta.level()) {
-            return Sharing::Shared;
-        }
         match self.meta.query(&own_creds(), pb::OrphanUseQuery { ino: ino.get() }).await {
             Ok(answer) if answer.reply.is_unshared => Sharing::Unshared,
             Ok(_) | Err(_) => Sharing::Shared,

@@ -356,9 +356,6 @@ impl Outbound {
             reads: link.config.only_reads,
             jobs: told.jobs.into(),
             has_page_bases: told.has_page_bases,
-            inode_recalls: leases,
-            path_leases: leases,
-            follows_members: true,
             ..version::hello()
         };
         Outbound { link, id, hello: Some(hello), gate: Some(gate), told }

@@ -45,7 +45,7 @@ pub struct Reader {
 fn may_ask(ask: &Ask) -> bool {
     match ask {
         Ask::Lookup(_) | Ask::Getattr(_) | Ask::Open(_) | Ask::Readdir(_) | Ask::Readlink(_) => true,
-        Ask::GetXattr(_) | Ask::ListXattr(_) | Ask::ReadSlices(_) | Ask::Lseek(_) | Ask::Statfs(_) => true,
+        Ask::GetXattr(_) | Ask::ListXattr(_) | Ask::ReadSlices(_) | Ask::Statfs(_) => true,
         Ask::Totals(_) | Ask::Digests(_) | Ask::Listings(_) | Ask::Removals(_) => true,
         Ask::Changes(_) | Ask::Follow(_) | Ask::Guess(_) | Ask::OrphanUse(_) | Ask::Who(_) => false,
         Ask::GetLock(_) | Ask::LockWait(_) | Ask::DeletedSlices(_) | Ask::ScanSlices(_) | Ask::Inline(_) => false,

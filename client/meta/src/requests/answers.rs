@@ -20,7 +20,7 @@ fn tag(op: &Op) -> Option<u64> {
         Op::BeginClone(_) | Op::ContinueClone(_) | Op::FinishClone(_) | Op::RemoveSnapshot(_) => {}
         _ => return None,
     }
-    // Version 0.8 names no remover.
+    // The remover is left out: it is looked up in /proc, so the next server may find another one for the same request.
     let op = match op {
         Op::Unlink(op) => &Op::Unlink(pb::UnlinkOp { remover: None, ..op.clone() }),
         Op::Rmdir(op) => &Op::Rmdir(pb::RmdirOp { remover: None, ..op.clone() }),

@@ -10,7 +10,7 @@ use holdfast_daemon::net::{dial, resolver};
 use holdfast_daemon::tls;
 use holdfast_proto::limits::FRAME_BYTES_MAX;
 use holdfast_proto::pb;
-use holdfast_proto::version::{FLOOR, PROTOCOL, release_of};
+use holdfast_proto::version::{FLOOR, PROTOCOL, release_of, user_agent};
 use std::error::Error;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -56,6 +56,7 @@ pub(super) fn endpoint_without_timeout(addr: &str, tls: Option<&TlsConfig>) -> R
     let scheme = if tls.is_some() { "https" } else { "http" };
     let bad = |error| ClientError::Usage(format!("metadata node {addr}: {error}"));
     let endpoint = Endpoint::from_shared(format!("{scheme}://{addr}"))
+        .and_then(|endpoint| endpoint.user_agent(user_agent()))
         .map_err(bad)?
         .tcp_nodelay(true)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)

@@ -126,7 +126,6 @@ mod tests {
                 identity: String::new(),
                 leases: true,
                 reads: true,
-                follows_members: true,
                 ..Default::default()
             }),
             requests: vec![request(1), request(300)],

@@ -6,7 +6,6 @@ use futures::FutureExt;
 use futures::future::join_all;
 use holdfast_common::error::{ClientError, Context};
 use holdfast_proto::FsErrno;
-use holdfast_proto::features::Feature;
 use holdfast_proto::listing::STARTS_MAX;
 use holdfast_proto::pb::{self, ListingDetail, ListingStart};
 use std::collections::BTreeMap;
@@ -98,9 +97,6 @@ impl<K: Ord + Send + 'static> Lister<K> {
 impl Source {
     /// The outcomes of the first page and of some more.
     async fn list(&self, starts: &[ListingStart]) -> Vec<Outcome> {
-        if !Feature::Listings.is_at(self.meta.level()) {
-            return self.list_singly(starts).await;
-        }
         let ask = pb::ListingsQuery { starts: starts.to_vec(), detail: self.detail.into() };
         match self.meta.query(&self.creds, ask).await.map(|answer| answer.reply.listings) {
             Ok(pages) if (1..=starts.len()).contains(&pages.len()) => pages.into_iter().map(Ok).map(outcome).collect(),

@@ -281,7 +281,6 @@ impl Engine {
             Ask::GetXattr(ask) => ask.ino,
             Ask::ListXattr(ask) => ask.ino,
             Ask::ReadSlices(ask) => ask.ino,
-            Ask::Lseek(ask) => ask.ino,
             Ask::OrphanUse(ask) => ask.ino,
             Ask::Follow(_) | Ask::Guess(_) => return Asked::Ask,
             _ => return if self.queue.is_empty() { Asked::Ask } else { Asked::Flush },

@@ -8,9 +8,8 @@ use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
 use holdfast_daemon::task;
 use holdfast_meta::token::admission_of;
-use holdfast_meta::{MetaApi, MetaClient, own_creds};
+use holdfast_meta::{MetaClient, own_creds};
 use holdfast_proto::FsErrno;
-use holdfast_proto::features::Feature;
 use holdfast_proto::limits::TOKEN_SESSIONS_MAX;
 use holdfast_proto::pb::{self, Admission};
 use parking_lot::Mutex;
@@ -181,7 +180,7 @@ impl Holder {
         {
             let mut budget = self.budget.lock();
             let is_recent = budget.reported.is_some_and(|at| at.elapsed() < REPORT_EVERY);
-            if is_recent || !Feature::TokenRates.is_at(self.meta.level()) {
+            if is_recent {
                 return;
             }
             budget.reported = Some(Instant::now());

@@ -9,7 +9,6 @@ use holdfast_common::error::ClientError;
 use holdfast_daemon::task;
 use holdfast_meta::{Meta, own_creds};
 use holdfast_proto::bugs::{self, Bug};
-use holdfast_proto::features::Feature;
 use holdfast_proto::pb;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +35,7 @@ impl Locks {
 
     /// Widens the file's delegation if it is full, or else returns it.
     pub(super) fn make_room(&self, ino: Ino) {
-        let returned = self.table.widen(ino, Feature::WideDelegations.is_at(self.meta.level()));
+        let returned = self.table.widen(ino);
         returned.into_iter().for_each(|ino| self.leave_to_cluster(ino));
     }
 

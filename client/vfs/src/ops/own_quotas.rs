@@ -5,19 +5,15 @@ use futures::future::BoxFuture;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_proto::account::Account;
-use holdfast_proto::features::Feature;
-use holdfast_proto::{FsErrno, pb};
+use holdfast_proto::pb;
 
 impl Vfs {
     /// Users and groups have the numbers of this machine.
     ///
     /// # Errors
-    /// EOPNOTSUPP: the cluster is too old.
+    /// The cluster does not answer.
     pub fn own_quotas(&self, caller: Caller, ino: Ino) -> BoxFuture<'_, Result<pb::QuotasReply, ClientError>> {
         Box::pin(async move {
-            if !Feature::UserQueries.is_at(self.meta.level()) {
-                return Err(FsErrno::OpNotSupp.into());
-            }
             let ask = pb::OwnQuotasQuery { ino: ino.get() };
             let mut reply = self.meta.query(&caller.creds_with_groups(), ask).await?.reply;
             for quota in &mut reply.quotas {

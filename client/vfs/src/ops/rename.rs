@@ -8,7 +8,6 @@ use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_common::{HasIno, Ino};
 use holdfast_data::Scope;
-use holdfast_proto::features::Feature;
 use holdfast_proto::{FsErrno, pb};
 
 const FLAGS_KNOWN: u32 = libc::RENAME_NOREPLACE | libc::RENAME_EXCHANGE | libc::RENAME_WHITEOUT;
@@ -49,7 +48,7 @@ impl Vfs {
             if exchanges {
                 self.save_replacement(caller, &to, &from).await?;
             }
-            let condition = condition.filter(|it| *it != pb::RenameCondition::default() && self.checks_conditions());
+            let condition = condition.filter(|it| *it != pb::RenameCondition::default());
             let op = pb::RenameOp {
                 parent: from.parent.get(),
                 name: wire_name(from.name.clone())?,
@@ -69,11 +68,6 @@ impl Vfs {
             }
             Ok(())
         })
-    }
-
-    /// Older nodes would drop the field of a condition.
-    pub(super) fn checks_conditions(&self) -> bool {
-        Feature::ConditionalNames.is_at(self.meta.level())
     }
 
     /// A file whose data only this machine has must not replace another one. Other machines would see an empty file,

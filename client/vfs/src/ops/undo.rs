@@ -11,7 +11,6 @@ use holdfast_common::error::ClientError;
 use holdfast_data::Scope;
 use holdfast_meta::walk::Walk;
 use holdfast_proto::FsErrno;
-use holdfast_proto::features::Feature;
 use holdfast_proto::pb::past_request::Ask;
 use holdfast_proto::pb::{self, ListingDetail};
 use std::sync::Arc;
@@ -69,9 +68,6 @@ impl Vfs {
     async fn open_past(&self, caller: Caller, fh: Fh, open: pb::PastOpen) -> Result<pb::PastOpened, ClientError> {
         let refused = |why: &str| Ok(pb::PastOpened { refusal: why.to_owned(), ..Default::default() });
         let dir = self.files.dir(fh)?.ino;
-        if !Feature::Removals.is_at(self.meta.level()) {
-            return refused("undo needs version 0.9 on all metadata nodes: finish the upgrade");
-        }
         if may_be_idmapped(&caller) {
             return refused("an idmapped mount does not say who you are: run undo on the host's own mount");
         }

@@ -7,7 +7,6 @@ use futures::future::BoxFuture;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::Sharing;
-use holdfast_proto::features::Feature;
 use holdfast_proto::limits::UNWRITTEN_MAX;
 use holdfast_proto::{FsErrno, Op, pb};
 
@@ -27,7 +26,6 @@ impl Vfs {
             self.writable()?;
             self.permissions.admit(&caller, parent, W_OK | X_OK).await?;
             let unwritten = self.unwritten_files(parent).into_iter().map(Ino::get).collect();
-            let expected = expected.filter(|_| self.checks_conditions());
             let remover = self.remover(&caller);
             let op =
                 pb::UnlinkOp { parent: parent.get(), name: wire_name(name.clone())?, unwritten, expected, remover };
@@ -35,9 +33,9 @@ impl Vfs {
         })
     }
 
-    /// None: older nodes would drop the field.
+    /// Who removes a name, for the record in the trash.
     pub(super) fn remover(&self, caller: &Caller) -> Option<pb::Remover> {
-        Feature::Removals.is_at(self.meta.level()).then(|| self.removers.of(caller.pid))
+        Some(self.removers.of(caller.pid))
     }
 
     /// The empty files of a directory that are open for writing, newest first. Naming them all saves a lookup.

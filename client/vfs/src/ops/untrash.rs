@@ -14,7 +14,6 @@ use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_meta::own_creds;
 use holdfast_meta::walk::{Step, Walk};
-use holdfast_proto::features::Feature;
 use holdfast_proto::listing::STARTS_MAX;
 use holdfast_proto::pb::{self, FileKind, ListingDetail};
 use holdfast_proto::xattr::{SKIPPED, skipped_in};
@@ -40,9 +39,6 @@ impl Vfs {
     ) -> BoxFuture<'_, Result<(), ClientError>> {
         Box::pin(async move {
             let top = self.files.dir(fh)?.ino;
-            if !Feature::Removals.is_at(self.meta.level()) {
-                return Err(FsErrno::OpNotSupp.into());
-            }
             self.access(caller, top, R_OK | X_OK).await?;
             match self.meta.query(&own_creds(), pb::GetattrQuery { ino: TRASH_INO }).await {
                 Err(ClientError::Refused(FsErrno::Stale)) => return Err(FsErrno::NoData.into()),
@@ -76,7 +72,7 @@ impl Vfs {
         Box::pin(async move {
             self.writable()?;
             let is_too_long = op.entries.len().max(op.left.len()) > holdfast_proto::limits::UNTRASHES_MAX;
-            if is_too_long || !Feature::Removals.is_at(self.meta.level()) {
+            if is_too_long {
                 return Err(FsErrno::Inval.into());
             }
             let op = pb::UntrashOp { of_all: Rights::of(&caller).reads_all, ..op };

@@ -6,7 +6,6 @@ use crate::{Caller, Fh, Vfs};
 use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_common::{Ino, random};
-use holdfast_proto::features::Feature;
 use holdfast_proto::limits::LOCK_LAST_BYTE;
 use holdfast_proto::{FsErrno, pb};
 use std::time::Duration;
@@ -20,11 +19,11 @@ const INQUIRY_MAX: Duration = Duration::from_secs(60);
 
 impl Vfs {
     /// # Errors
-    /// EACCES: the caller may not read the file. EBUSY: too many are asking. EOPNOTSUPP: the cluster is too old, or
-    /// this mount shows a past moment.
+    /// EACCES: the caller may not read the file. EBUSY: too many are asking. EOPNOTSUPP: this mount shows
+    /// a past moment.
     pub fn who(&self, caller: Caller, ino: Ino, fh: Fh) -> BoxFuture<'_, Result<pb::WhoUsesReply, ClientError>> {
         Box::pin(async move {
-            if self.meta.is_frozen() || !Feature::UserQueries.is_at(self.meta.level()) {
+            if self.meta.is_frozen() {
                 return Err(FsErrno::OpNotSupp.into());
             }
             // Each other handle was opened for reading.

@@ -4,14 +4,11 @@
 use holdfast_backups::derived::{self, DerivedKey};
 use holdfast_blocks::codec::cipher::Cipher;
 use holdfast_common::error::ClientError;
-use holdfast_meta::{MetaApi, MetaClient};
-use holdfast_proto::features::Feature;
+use holdfast_meta::MetaClient;
 use holdfast_proto::pb;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two looks at the feature level, which cost no request.
-const LEVEL_POLL: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 
 /// # Errors
@@ -21,11 +18,8 @@ pub async fn store(meta: &MetaClient, volume: &str, key: DerivedKey) -> Result<(
     meta.mutate_unbound(op).await.map(drop)
 }
 
-/// Waits for the feature level, and stores the key.
+/// Stores the key, and tries again until the cluster has answered.
 pub(super) async fn offer(meta: Arc<MetaClient>, volume: pb::VolumeSettings, cipher: Arc<Cipher>) {
-    while !Feature::DerivedKeys.is_at(meta.level()) {
-        tokio::time::sleep(LEVEL_POLL).await;
-    }
     let Ok(key) = derived::from_cipher(&cipher) else { return };
     let attempt = || async {
         let now = meta.settings(&volume.name).await?;

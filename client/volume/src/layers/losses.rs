@@ -6,7 +6,6 @@ use holdfast_blocks::staging::disk::DiskStage;
 use holdfast_common::error::ClientError;
 use holdfast_common::loss_queue::LossQueue;
 use holdfast_meta::{Meta, own_creds};
-use holdfast_proto::features::Feature;
 use holdfast_vfs::Vfs;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,9 +52,6 @@ async fn follow(meta: &Meta, queue: &LossQueue) {
 /// Empties the queue. False: some losses are left for another attempt.
 async fn send(meta: &Meta, queue: &LossQueue) -> bool {
     while let Some(report) = queue.next_report(|moment| meta.time_at(moment)) {
-        if !Feature::Losses.is_at(meta.level()) {
-            return false;
-        }
         match meta.mutate(&own_creds(), report.clone()).await {
             Ok(_) => {}
             // A read-only mount may find the damaged stage of another one.

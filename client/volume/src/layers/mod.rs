@@ -11,6 +11,7 @@ pub mod limits;
 mod losses;
 pub mod owner;
 mod past;
+pub mod paths;
 mod pins;
 pub mod replica;
 pub mod reservations;

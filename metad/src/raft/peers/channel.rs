@@ -160,6 +160,7 @@ pub(crate) fn connect_lazy(
     as_peer: bool,
 ) -> Result<Channel, tonic::transport::Error> {
     let endpoint = Endpoint::from_shared(format!("http://{addr}"))?
+        .user_agent(holdfast_proto::version::user_agent())?
         .tcp_nodelay(true)
         .connect_timeout(CONNECT_TIMEOUT)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)

@@ -164,14 +164,9 @@ impl PeerConnection {
         self.on_vote_line().check_levels().await
     }
 
-    /// Asks the peer for the cluster's commit index. None: only a leader knows it. A version before 0.8 does not tell
-    /// it, which counts as 0.
+    /// Asks the peer for the cluster's commit index. None: only a leader knows it.
     pub(in crate::raft) async fn ask_committed(&self) -> Result<Option<u64>, RpcError> {
-        Ok(match self.on_vote_line().probe().await?.committed {
-            None => Some(0),
-            Some(0) => None,
-            index => index,
-        })
+        Ok(self.on_vote_line().probe().await?.committed.filter(|index| *index != 0))
     }
 
     async fn probe(&self) -> Result<ProbeReply, RpcError> {

@@ -6,6 +6,7 @@ pub(crate) mod checks_service;
 mod dump;
 mod dump_state;
 pub(crate) mod echo;
+pub(crate) mod floor;
 pub(crate) mod local_port;
 mod machines_service;
 pub(crate) mod top_service;

@@ -45,7 +45,7 @@ impl UpkeepService {
     /// Afterwards, this node's state has all that was committed before the call.
     async fn confirm_leadership(&self) -> Result<(), Status> {
         self.node.read_index().await.map(drop).map_err(|error| {
-            Status::failed_precondition(format!("this node does not lead: {error}; {}", self.node.leader_addr()))
+            Status::unavailable(format!("this node does not lead: {error}; {}", self.node.leader_addr()))
         })
     }
 
@@ -235,7 +235,7 @@ impl Upkeep for UpkeepServer {
         if is_end {
             audit::note(&who, format!("restore volume {name}{access}"), &done);
         }
-        done.map(|_| Response::new(pb::RestoreVolumeReply { pieces, has_pieces: true }))
+        done.map(|_| Response::new(pb::RestoreVolumeReply { pieces }))
     }
 
     async fn remove_volume(

@@ -213,11 +213,6 @@ impl Model {
         }
         model
     }
-
-    fn seek(&self, offset: u64, hole: bool) -> Option<u64> {
-        let end = u64::from(hole) + self.size;
-        (offset < self.size).then(|| (offset..end).find(|at| self.bytes.contains_key(at) != hole))?
-    }
 }
 
 struct Run {
@@ -294,11 +289,6 @@ impl Run {
         for at in 0..self.inos.len() {
             let found = Model::of(&self.fs, self.inos[at]);
             assert!(found.size == self.models[at].size && found.bytes == self.models[at].bytes, "{step}, file {at}");
-            let offset = self.offset();
-            for hole in [false, true] {
-                let found = self.fs.ask(pb::LseekQuery { ino: self.inos[at], offset, hole }).map(|r| r.offset);
-                assert_eq!(found.ok(), self.models[at].seek(offset, hole), "{step}, file {at}, {offset}, hole {hole}");
-            }
         }
     }
 }

@@ -269,7 +269,6 @@ pub(crate) fn check_ask(view: &dyn KvRead, session: (u64, &Session), ask: &Ask) 
         Ask::ListXattr(ask) => ask.ino,
         Ask::GetLock(ask) => ask.ino,
         Ask::ReadSlices(ask) => ask.ino,
-        Ask::Lseek(ask) => ask.ino,
         Ask::Statfs(ask) => ask.ino,
         Ask::OwnQuotas(ask) => ask.ino,
         Ask::Who(ask) => ask.ino,

@@ -97,7 +97,7 @@ pub(crate) fn may_ask(ask: &Ask) -> bool {
     use Ask::*;
     let on_names = matches!(ask, Lookup(_) | Readdir(_) | Guess(_) | Owned(_) | Totals(_) | Changes(_));
     let on_attributes = matches!(ask, Getattr(_) | Open(_) | Readlink(_) | GetXattr(_) | ListXattr(_) | Statfs(_));
-    let on_data = matches!(ask, ReadSlices(_) | Lseek(_) | Follow(_) | OrphanUse(_));
+    let on_data = matches!(ask, ReadSlices(_) | Follow(_) | OrphanUse(_));
     let compares = match ask {
         Listings(ask) => ask.detail() == pb::ListingDetail::Digests,
         other => matches!(other, Digests(_)),

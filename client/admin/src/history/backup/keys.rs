@@ -5,8 +5,7 @@ use holdfast_backups::derived;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::key_ring::KeyRing;
-use holdfast_meta::{MetaApi, MetaClient};
-use holdfast_proto::features::Feature;
+use holdfast_meta::MetaClient;
 use holdfast_proto::pb;
 use holdfast_volume::layers::derived_key;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,7 +22,6 @@ impl JobKeys {
     pub async fn new(meta: &MetaClient, volume: &pb::VolumeSettings, chosen: KeyRing) -> Result<JobKeys, ClientError> {
         let mut key = volume.derived_key.clone();
         if derived::is_wanted(volume)
-            && Feature::DerivedKeys.is_at(meta.level())
             && let Some(storage) = &volume.storage
             && let Ok(Some(new)) = derived::from_file(storage, &KeyFile::or_variable(None))
         {

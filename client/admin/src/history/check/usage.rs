@@ -3,9 +3,7 @@
 use super::gc;
 use crate::volume::catalog::{backups_of, is_absent};
 use crate::volume::inspection::Inspection;
-use crate::volume::levels::require;
 use holdfast_common::error::ClientError;
-use holdfast_proto::features::Feature;
 use holdfast_proto::pb;
 
 pub struct Usage {
@@ -46,7 +44,6 @@ impl BucketSize {
 /// # Errors
 /// The cluster or the store does not answer, or the caller is no administrator.
 pub async fn measure(volume: &Inspection<'_>, count: u32, lists_bucket: bool) -> Result<Usage, ClientError> {
-    require(&volume.meta, Feature::UsageReports, "`holdfast usage`")?;
     let stage = volume.operator.stage("reading the metadata", None);
     let report = volume.upkeep.usage(count).await?;
     drop(stage);

@@ -5,8 +5,6 @@ use super::Probe;
 use futures::StreamExt;
 use holdfast_backups::store::{Backups, Stored, store_error};
 use holdfast_common::error::ClientError;
-use holdfast_meta::MetaApi;
-use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, VerifiedChanges};
 use std::collections::BTreeMap;
 
@@ -25,7 +23,7 @@ impl Probe<'_> {
         let read = read.and_then(|()| stored.damage().map_or(Ok(()), |damage| Err(ClientError::Damaged(damage))));
         verified.is_damaged = matches!(read, Err(ClientError::Damaged(_)));
         let is_news = verified != known && (verified.count > 0 || verified.is_damaged || known.is_damaged);
-        if is_news && Feature::BackupFindings.is_at(self.meta.level()) {
+        if is_news {
             let note = pb::NoteCheckOp { volume: self.settings.id, verified: Some(verified), ..Default::default() };
             // Without the record, the next probe reads the objects again.
             let _ = holdfast_meta::checks::note(self.config, note).await;

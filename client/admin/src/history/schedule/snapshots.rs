@@ -1,22 +1,18 @@
 //! Runs the schedules of snapshots in the volumes' settings: what root's `holdfast snapshot` does, without a mount.
 //!
-//! Invariant: a schedule removes only read-only directories with names that it could have given, and none before the
-//! current period has its snapshot. A repeated run finds that one, and takes no second one.
+//! Invariant: a schedule removes no snapshot before the current period has one. A repeated run finds that one, and
+//! takes no second one.
 
 use super::{End, POLL, Runner, before};
-use crate::volume::dirs::{self, change, unless};
+use crate::volume::series::Series;
 use crate::volume::tree::Tree;
 use holdfast_common::error::ClientError;
-use holdfast_common::random;
-use holdfast_common::schedule::{self, DIRECTORY, HIDDEN, Label, MODE};
+use holdfast_common::schedule::Label;
 use holdfast_daemon::printable::AsPrintable;
-use holdfast_meta::{MetaApi, own_creds};
-use holdfast_proto::{FsErrno, pb, schedules};
+use holdfast_meta::MetaApi;
+use holdfast_proto::{pb, schedules};
 use std::time::Instant;
 use tokio::time::sleep;
-
-/// renameat2(2)
-const EXCHANGE: u32 = 2;
 
 impl Runner<'_> {
     pub(super) async fn snapshot_when_due(&self, end: &End<'_>) {
@@ -104,65 +100,10 @@ impl Runner<'_> {
 async fn take(tree: &Tree, schedule: &pb::SnapshotSchedule, now: i64) -> Result<Option<String>, ClientError> {
     let label = Label::parse(&schedule.label).map_err(ClientError::Failed)?;
     let source = tree.find(&schedule.path).await?;
-    let dir = directory_of_snapshots(tree, source, &label).await?;
-    let mut earlier = snapshots(tree, dir, &label).await?;
+    let mut series = Series::open(tree, source, &label).await?;
     let start = schedules::period_start(schedule, now);
-    let period = label.name_at(start)..label.name_at(start + schedules::period_s(schedule));
-    // A user who once owned the directory may have left snapshots with the names of later periods.
-    let is_current =
-        |(name, top): &(String, pb::Attr)| period.contains(name) && top.btime.unwrap_or_default().sec >= start;
-    let made = match earlier.iter().position(is_current) {
-        Some(current) => {
-            earlier.remove(current);
-            None
-        }
-        None => {
-            let name = label.name_at(now);
-            dirs::clone(tree, source, (dir, &name), true).await?;
-            Some(name)
-        }
-    };
-    for name in schedule::expired(earlier.into_iter().map(|(name, _)| name).collect(), schedule.keep) {
-        dirs::remove_snapshot(tree, (dir, &name)).await?;
-    }
+    let has_current = series.adopt(start..start + schedules::period_s(schedule));
+    let made = if has_current { None } else { Some(series.add(now).await?) };
+    series.prune(schedule.keep).await?;
     Ok(made)
-}
-
-/// The snapshots of a schedule. Anything else with such a name is somebody's data.
-async fn snapshots(tree: &Tree, dir: u64, label: &Label) -> Result<Vec<(String, pb::Attr)>, ClientError> {
-    let is_own = |name: &str, attr: &pb::Attr| {
-        attr.read_only && attr.kind() == pb::FileKind::Directory && label.own(name.as_bytes()).is_some()
-    };
-    dirs::list_some(tree, dir, &is_own).await
-}
-
-/// No user can stop a schedule: this takes the directory back after a `chown -R`, and moves anything else aside.
-async fn directory_of_snapshots(tree: &Tree, parent: u64, label: &Label) -> Result<u64, ClientError> {
-    if let Some(made) = unless(FsErrno::Exist, make(tree, parent, DIRECTORY).await)? {
-        return Ok(made);
-    }
-    let found = dirs::lookup(tree, (parent, DIRECTORY)).await?;
-    if let Some(dir) = found.filter(|found| found.kind() == pb::FileKind::Directory && !found.read_only) {
-        if dir.uid == 0 && dir.mode & 0o022 == 0 {
-            return Ok(dir.ino);
-        }
-        if !snapshots(tree, dir.ino, label).await?.is_empty() {
-            tree.set_owner(dir.ino, (0, dir.gid), dir.mode & MODE).await?;
-            return Ok(dir.ino);
-        }
-    }
-    let aside = schedule::aside_name(random::number());
-    let made = make(tree, parent, &aside).await?;
-    let (name, new_name) = (aside.into(), DIRECTORY.into());
-    change(tree, pb::RenameOp { parent, name, new_parent: parent, new_name, flags: EXCHANGE, condition: None }).await?;
-    Ok(made)
-}
-
-async fn make(tree: &Tree, parent: u64, name: &str) -> Result<u64, ClientError> {
-    let mkdir = pb::MkdirOp { parent, name: dirs::wire(name), mode: MODE, umask: 0 };
-    let ino = tree.meta.mutate(&own_creds(), mkdir).await?.reply.attr.unwrap_or_default().ino;
-    // A default ACL may have closed it to the users.
-    change(tree, pb::SetattrOp { ino, mode: Some(MODE), ..Default::default() }).await?;
-    change(tree, pb::SetXattrOp { ino, name: HIDDEN.into(), value: "1".into(), flags: 0 }).await?;
-    Ok(ino)
 }

@@ -3,7 +3,6 @@
 use super::{End, Runner, before};
 use crate::upkeep;
 use holdfast_meta::MetaApi;
-use holdfast_proto::features::Feature;
 use holdfast_proto::{pb, usage};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -18,7 +17,7 @@ const VOLUME_PAUSE: Duration = Duration::from_millis(200);
 impl Runner<'_> {
     /// Measurements are switched off with the checks.
     fn measures(&self) -> bool {
-        self.options.periods.check_s > 0 && Feature::UsageReports.is_at(self.meta.level())
+        self.options.periods.check_s > 0
     }
 
     pub(super) async fn measure_when_due(&self, end: &End<'_>) {

@@ -12,10 +12,9 @@ use holdfast_backups::derived;
 use holdfast_blocks::object::privacy::Folder;
 use holdfast_daemon::findings::volume::{self, name_of};
 use holdfast_daemon::findings::{Command, Finding, Kind, NotChecked, Remedy, Severity, quote};
+use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
-use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::date::rfc3339;
-use holdfast_proto::features::Feature;
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::pb::{self, Check, ProbeStep};
 use holdfast_proto::{custody, probes, usage};
@@ -123,7 +122,7 @@ impl Examiner<'_> {
         let deleted_bytes_max = status.deleted_slices.saturating_mul(CHUNK_BYTES.into());
         let may_be_bloated = status.trash_since != 0 || deleted_bytes_max >= usage::BLOAT_BYTES_MIN;
         let matters = may_be_bloated || usage::recorded(status).is_some_and(pb::UsageReport::is_bloated);
-        if !matters || status.used_inodes > MEASURED_INODES_MAX || !Feature::UsageReports.is_at(self.meta.level()) {
+        if !matters || status.used_inodes > MEASURED_INODES_MAX {
             return;
         }
         let leader = crate::upkeep(self.config.clone(), volume);
@@ -133,10 +132,9 @@ impl Examiner<'_> {
         }
     }
 
-    /// Below the feature level, no command could end this finding.
     fn plain_backups(&self, settings: &pb::VolumeSettings) -> Option<Finding> {
         let has_key = settings.derived_key.is_some() || settings.backup_key.is_some_and(|key| key != FORGOTTEN);
-        if has_key || !derived::is_wanted(settings) || !Feature::DerivedKeys.is_at(self.meta.level()) {
+        if has_key || !derived::is_wanted(settings) {
             return None;
         }
         let name = &settings.name;

@@ -57,7 +57,6 @@ const STEP_RECORDS: usize = 1024;
 const ITEMS_MAX: usize = 4 * STEP_RECORDS;
 const READER_PAUSE: Duration = Duration::from_millis(1);
 const OTHER_VOLUME: &str = "to load it again, remove the other volume first (`holdfast destroy --keep-objects`)";
-const WIDE_IDS: &str = "the dump has slice ids of JuiceFS from 2^32 on, which need version 0.8 on all machines";
 const NOT_DUMPED: &str = "a dump has no grants or replicas: set them again (`holdfast access`, `holdfast replica`)";
 const NO_SETTINGS: &str = "this dump has no history, retention, schedules of snapshots, size of the trash, change log, \
                            keys of backups or roles, options of the store or limits of rates: set them again \
@@ -240,12 +239,6 @@ impl Loading<'_> {
         self.op.records.push(pb::DumpRecord { record: Some(record) });
     }
 
-    fn note_once(&mut self, note: &str) {
-        if !self.notes.iter().any(|known| known == note) {
-            self.notes.push(note.to_owned());
-        }
-    }
-
     fn take_one(&mut self, item: Item, search: &mut Search) -> Result<(), ClientError> {
         match item {
             Item::Head(_) => {}
@@ -255,9 +248,6 @@ impl Loading<'_> {
                 if let Record::Piece(piece) = &record {
                     search.add(piece)?;
                     let id = piece.slice.as_ref().map_or(0, |slice| slice.slice_id);
-                    if slice_id::is_wide(id) {
-                        self.note_once(WIDE_IDS);
-                    }
                     self.last_session = self.last_session.max(slice_id::session(id));
                 }
                 if let Some(record) = self.names.take(record)? {

@@ -39,7 +39,7 @@ pub(crate) async fn choose_folder(
     };
     if is_literal {
         storage.url = folders.literal.url;
-        operator.remark(&format!("note: the bucket is recorded as {}, which needs version 0.6 or later", storage.url));
+        operator.remark(&format!("note: the bucket is recorded as {}", storage.url));
     } else {
         let name = folders.encoded_name;
         operator.remark(&format!("note: the objects are in the folder {name}, as with versions before 0.6"));

@@ -19,7 +19,6 @@ use crate::{Fh, Outages, RequestContext, VfsOptions};
 use holdfast_common::Ino;
 use holdfast_meta::Meta;
 use holdfast_proto::FsErrno;
-use holdfast_proto::features::Feature;
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -88,7 +87,7 @@ impl DirectoryLocks {
     }
 
     fn can_lock_directories(&self) -> bool {
-        Feature::DirectoryLocks.is_at(self.meta.level()) && !self.meta.is_frozen()
+        !self.meta.is_frozen()
     }
 
     pub(crate) fn watch_directory(&self, fh: Fh, ino: Ino, thread: u32) {

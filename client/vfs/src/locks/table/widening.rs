@@ -22,14 +22,14 @@ impl FileLocks {
 }
 
 impl LockTable {
-    /// Doubles the room of a full delegation, if the cluster `allows` wide ones. Otherwise gives the files whose
-    /// delegations must be returned: near the limit of the session, the cluster has to count all wide ones.
-    pub(crate) fn widen(&self, ino: Ino, allows: bool) -> Vec<Ino> {
+    /// Doubles the room of a full delegation, if the limits allow that. Otherwise gives the files whose delegations
+    /// must be returned: near the limit of the session, the cluster has to count all wide ones.
+    pub(crate) fn widen(&self, ino: Ino) -> Vec<Ino> {
         let _turn = self.widening.lock();
         let full = self.with_delegated(ino, |delegated| (!delegated.has_room()).then_some(delegated.count_max));
         let Some(count_max) = full.flatten() else { return Vec::new() };
         let mut returned = vec![ino];
-        if !allows || 2 * count_max > LOCKS_FILE_MAX {
+        if 2 * count_max > LOCKS_FILE_MAX {
             return returned;
         }
         let mut total = 2 * count_max;
