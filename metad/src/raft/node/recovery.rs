@@ -24,7 +24,7 @@ const LOOK_BACK: u64 = 1000;
 pub struct Remains {
     dir: PathBuf,
     log: LogStore,
-    /// By the state alone.
+    /// What the node knows from its applied state, without the later entries of its log.
     applied: Knowledge,
 }
 
