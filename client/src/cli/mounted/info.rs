@@ -10,7 +10,10 @@ use holdfast_proto::pb;
 use holdfast_trees::progress::Unwatched;
 use holdfast_trees::summary;
 use holdfast_vfs::Device;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::fs::Metadata;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -31,6 +34,70 @@ pub struct Args {
     pub json: bool,
 }
 
+#[derive(Debug, Default, Serialize)]
+struct Report {
+    path: String,
+    mount: String,
+    meta: String,
+    kind: &'static str,
+    ino: u64,
+    size: u64,
+    mode: String,
+    nlink: u64,
+    uid: u32,
+    gid: u32,
+    /// Only regular files have one.
+    #[serde(flatten)]
+    layout: Option<Layout>,
+    /// Only with `--recursive`.
+    #[serde(flatten)]
+    total: Option<Total>,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Layout {
+    data_version: u64,
+    chunks: u64,
+    /// `slices` may have only the first ones.
+    slice_count: u64,
+    slices: Vec<Slice>,
+    /// By the URL of the source.
+    imported_bytes: BTreeMap<String, u64>,
+    compacted_bytes: u64,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Slice {
+    chunk: u32,
+    chunk_offset: u32,
+    len: u32,
+    /// 0: a hole.
+    slice_id: u64,
+    slice_offset: u32,
+    slice_len: u32,
+    objects: Vec<String>,
+    inline: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    imported: Option<Origin>,
+}
+
+/// Where the bytes of an imported slice are.
+#[derive(Debug, Serialize)]
+struct Origin {
+    source: String,
+    key: String,
+    version: String,
+    offset: u64,
+}
+
+#[derive(Debug, Serialize)]
+struct Total {
+    files: u64,
+    dirs: u64,
+    bytes: u64,
+    used_bytes: u64,
+}
+
 /// # Errors
 /// Failed: the path does not exist, is not readable, or is not on a Holdfast mount.
 pub fn run(args: Args) -> Result<ExitCode, ClientError> {
@@ -38,69 +105,65 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     if args.recursive {
         let options = summary::Options { depth: 0, entries_max: 0, threads: THREADS, counts_sources: false };
         let total = summary::total(&args.path, options, &Unwatched)?;
-        report["files"] = total.files.into();
-        report["dirs"] = total.dirs.into();
-        report["bytes"] = total.bytes.into();
-        report["used_bytes"] = total.used.into();
+        report.total = Some(Total { files: total.files, dirs: total.dirs, bytes: total.bytes, used_bytes: total.used });
     }
     if args.json {
-        print_json(&report);
+        print_json(&json!(report));
     } else {
         print_line(text(&report).trim_end());
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn report(path: &Path) -> Result<Value, ClientError> {
+fn report(path: &Path) -> Result<Report, ClientError> {
     let metadata = std::fs::symlink_metadata(path).context(path.printable())?;
     let device = Device::of_number(metadata.dev());
     let table = table::read()?;
     let Some(mount) = table.iter().rev().find(|entry| entry.device == device && entry.is_holdfast()) else {
         return Err(ClientError::Failed(format!("{} is not on a holdfast mount", path.printable())));
     };
-    let mut report = json!({
-        "path": path.to_string_lossy(), "mount": mount.dir.to_string_lossy(), "meta": mount.source,
-        "kind": kind(&metadata), "ino": metadata.ino(),
-        "size": metadata.size(), "mode": format!("{:04o}", metadata.mode() & 0o7777), "nlink": metadata.nlink(),
-        "uid": metadata.uid(), "gid": metadata.gid(),
-    });
+    let mut report = Report {
+        path: path.to_string_lossy().into_owned(),
+        mount: mount.dir.to_string_lossy().into_owned(),
+        meta: mount.source.clone(),
+        kind: kind(&metadata),
+        ino: metadata.ino(),
+        size: metadata.size(),
+        mode: format!("{:04o}", metadata.mode() & 0o7777),
+        nlink: metadata.nlink(),
+        uid: metadata.uid(),
+        gid: metadata.gid(),
+        ..Report::default()
+    };
     if metadata.is_file() {
         let info = summary::info(path).context(path.printable())?;
         let layout = info.layout.unwrap_or_default();
-        report["ino"] = info.ino.into();
-        report["size"] = layout.size.into();
-        report["nlink"] = layout.nlink.into();
-        report["data_version"] = layout.data_version.into();
-        report["chunks"] = layout.size.div_ceil(CHUNK_BYTES.into()).into();
-        report["slice_count"] = layout.piece_count.into();
-        report["slices"] = layout.pieces.into_iter().map(piece_report).collect();
-        report["imported_bytes"] = json!(layout.imported_bytes);
-        report["compacted_bytes"] = layout.compacted_bytes.into();
+        report.ino = info.ino;
+        report.size = layout.size;
+        report.nlink = layout.nlink.into();
+        report.layout = Some(Layout {
+            data_version: layout.data_version,
+            chunks: layout.size.div_ceil(CHUNK_BYTES.into()),
+            slice_count: layout.piece_count,
+            slices: layout.pieces.into_iter().map(slice).collect(),
+            imported_bytes: layout.imported_bytes,
+            compacted_bytes: layout.compacted_bytes,
+        });
     }
     Ok(report)
 }
 
-fn piece_report(layout: pb::PieceLayout) -> Value {
+fn slice(layout: pb::PieceLayout) -> Slice {
     let piece = layout.piece.unwrap_or_default();
-    let mut report = json!({
-        "chunk": piece.chunk,
-        "chunk_offset": piece.chunk_offset,
-        "len": piece.len,
-        "slice_id": piece.slice_id,
-        "slice_offset": piece.slice_offset,
-        "slice_len": piece.slice_len,
-        "objects": layout.objects,
-        "inline": piece.is_inline(),
+    let pb::Piece { chunk, chunk_offset, len, slice_id, slice_offset, slice_len, .. } = piece;
+    let inline = piece.is_inline();
+    let imported = piece.origin.map(|origin| Origin {
+        source: layout.source_url,
+        key: String::from_utf8_lossy(&origin.key).into_owned(),
+        version: origin.version,
+        offset: origin.offset + u64::from(slice_offset),
     });
-    if let Some(origin) = &piece.origin {
-        report["imported"] = json!({
-            "source": layout.source_url,
-            "key": String::from_utf8_lossy(&origin.key),
-            "version": origin.version,
-            "offset": origin.offset + u64::from(piece.slice_offset),
-        });
-    }
-    report
+    Slice { chunk, chunk_offset, len, slice_id, slice_offset, slice_len, objects: layout.objects, inline, imported }
 }
 
 fn kind(metadata: &Metadata) -> &'static str {
@@ -116,60 +179,54 @@ fn kind(metadata: &Metadata) -> &'static str {
 }
 
 /// The report for people: one fact per line, then the slices, each with its objects.
-fn text(report: &Value) -> String {
+fn text(report: &Report) -> String {
     let mut lines = String::new();
-    let plain = |value: &Value| value.as_str().map_or_else(|| value.to_string(), |text| text.printable().to_string());
-    for name in [
-        "path",
-        "mount",
-        "meta",
-        "kind",
-        "ino",
-        "size",
-        "mode",
-        "nlink",
-        "uid",
-        "gid",
-        "data_version",
-        "chunks",
-        "files",
-        "dirs",
-        "bytes",
-        "used_bytes",
-    ] {
-        if let Some(value) = report.get(name) {
-            lines += &format!("{:>13}: {}\n", name.replace('_', " "), plain(value));
-        }
+    let mut add = |name: &str, value: &dyn Display| lines += &format!("{name:>13}: {value}\n");
+    add("path", &report.path.printable());
+    add("mount", &report.mount.printable());
+    add("meta", &report.meta.printable());
+    add("kind", &report.kind);
+    add("ino", &report.ino);
+    add("size", &report.size);
+    add("mode", &report.mode);
+    add("nlink", &report.nlink);
+    add("uid", &report.uid);
+    add("gid", &report.gid);
+    if let Some(layout) = &report.layout {
+        add("data version", &layout.data_version);
+        add("chunks", &layout.chunks);
     }
-    for (url, bytes) in report["imported_bytes"].as_object().into_iter().flatten() {
-        lines += &format!("{:>13}: {bytes} bytes in {}\n", "imported", url.printable());
+    if let Some(total) = &report.total {
+        add("files", &total.files);
+        add("dirs", &total.dirs);
+        add("bytes", &total.bytes);
+        add("used bytes", &total.used_bytes);
     }
-    let Some(slices) = report.get("slices").and_then(Value::as_array) else { return lines };
-    let count = report.get("slice_count").and_then(Value::as_u64).unwrap_or(slices.len() as u64);
-    lines += &format!("{:>13}: {count}\n", "slices");
-    for slice in slices {
-        let number = |name: &str| slice.get(name).and_then(Value::as_u64).unwrap_or_default();
-        let (chunk, start, len) = (number("chunk"), number("chunk_offset"), number("len"));
-        let what = match number("slice_id") {
-            0 => "a hole".to_owned(),
-            _ if slice.get("inline") == Some(&Value::Bool(true)) => "inline, in the metadata".to_owned(),
-            _ if let Some(origin) = slice.get("imported") => {
-                let [source, key, version, offset] =
-                    ["source", "key", "version", "offset"].map(|name| plain(&origin[name]));
-                let source = source.trim_end_matches('/');
-                format!("imported, from byte {offset} of {source}/{key}, version {version}")
-            }
-            id => format!("slice {id}, from {} of {}", number("slice_offset"), number("slice_len")),
-        };
-        lines += &format!("  chunk {chunk} [{start}, {}): {what}\n", start + len);
-        for object in slice.get("objects").and_then(Value::as_array).into_iter().flatten() {
-            lines += &format!("    {}\n", plain(object));
-        }
+    let Some(layout) = &report.layout else { return lines };
+    for (url, bytes) in &layout.imported_bytes {
+        add("imported", &format_args!("{bytes} bytes in {}", url.printable()));
     }
-    if count > slices.len() as u64 {
-        lines += &format!("  and {} more\n", count - slices.len() as u64);
+    add("slices", &layout.slice_count);
+    lines.extend(layout.slices.iter().map(slice_text));
+    if let more @ 1.. = layout.slice_count.saturating_sub(layout.slices.len() as u64) {
+        lines += &format!("  and {more} more\n");
     }
     lines
+}
+
+fn slice_text(slice: &Slice) -> String {
+    let what = match slice.slice_id {
+        0 => "a hole".to_owned(),
+        _ if slice.inline => "inline, in the metadata".to_owned(),
+        _ if let Some(Origin { source, key, version, offset }) = &slice.imported => {
+            let source = source.trim_end_matches('/').printable();
+            format!("imported, from byte {offset} of {source}/{}, version {}", key.printable(), version.printable())
+        }
+        id => format!("slice {id}, from {} of {}", slice.slice_offset, slice.slice_len),
+    };
+    let start = u64::from(slice.chunk_offset);
+    let objects: String = slice.objects.iter().map(|object| format!("    {}\n", object.printable())).collect();
+    format!("  chunk {} [{start}, {}): {what}\n{objects}", slice.chunk, start + u64::from(slice.len))
 }
 
 #[cfg(test)]
@@ -178,11 +235,14 @@ mod tests {
 
     #[test]
     fn the_text_names_slices_holes_and_objects() {
-        let report = json!({"path": "/m/f", "kind": "file", "slice_count": 9, "slices": [
-            {"chunk": 0, "chunk_offset": 0, "len": 10, "slice_id": 7, "slice_offset": 0, "slice_len": 10, "objects": ["chunks/0/0/7_0_10"]},
-            {"chunk": 1, "chunk_offset": 5, "len": 3, "slice_id": 0, "slice_offset": 0, "slice_len": 0},
-            {"chunk": 1, "chunk_offset": 8, "len": 1, "slice_id": 8, "slice_len": 0, "inline": true},
-        ]});
+        let objects = vec!["chunks/0/0/7_0_10".to_owned()];
+        let slices = vec![
+            Slice { len: 10, slice_id: 7, slice_len: 10, objects, ..Slice::default() },
+            Slice { chunk: 1, chunk_offset: 5, len: 3, ..Slice::default() },
+            Slice { chunk: 1, chunk_offset: 8, len: 1, slice_id: 8, inline: true, ..Slice::default() },
+        ];
+        let layout = Some(Layout { slice_count: 9, slices, ..Layout::default() });
+        let report = Report { path: "/m/f".to_owned(), kind: "file", layout, ..Report::default() };
         let text = text(&report);
         assert!(text.contains("path: /m/f\n"), "{text}");
         assert!(text.contains("chunk 0 [0, 10): slice 7, from 0 of 10\n    chunks/0/0/7_0_10\n"), "{text}");

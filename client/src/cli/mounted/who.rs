@@ -9,7 +9,8 @@ use holdfast_daemon::printable::AsPrintable;
 use holdfast_fuse::control;
 use holdfast_proto::pb;
 use holdfast_trees::files::{failed, open_to_ask, unanswered};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::json;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -32,110 +33,150 @@ pub struct Args {
     output: Output,
 }
 
+#[derive(Serialize)]
+struct Report {
+    locks: Vec<Lock>,
+    opens: Vec<Open>,
+    /// The clients that have not answered.
+    silent: Vec<Client>,
+    /// The lists have reached their limit.
+    cut: bool,
+    complete: bool,
+}
+
+#[derive(Serialize)]
+struct Client {
+    session: u64,
+    host: Option<String>,
+    mountpoint: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Process {
+    #[serde(flatten)]
+    client: Client,
+    pid: Option<u32>,
+    program: Option<String>,
+    uid: Option<u32>,
+    user: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Open {
+    #[serde(flatten)]
+    process: Process,
+    writes: bool,
+}
+
+#[derive(Serialize)]
+struct Lock {
+    #[serde(flatten)]
+    process: Process,
+    waits: bool,
+    kind: &'static str,
+    exclusive: bool,
+    first_byte: u64,
+    /// None: to the end of the file.
+    last_byte: Option<u64>,
+}
+
 /// # Errors
 /// The path is on no mount, or not all clients have answered.
 pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let path = &args.path;
     let file = open_to_ask(path).map_err(|error| failed(path, &error))?;
     let reply = control::call(&file, pb::WhoUsesRequest {}).map_err(|error| unanswered(path, &error))?;
-    let mut report = json!({
-        "locks": reply.locks.iter().map(lock_report).collect::<Value>(),
-        "opens": reply.opens.iter().map(open_report).collect::<Value>(),
-        "silent": reply.silent.iter().map(Some).map(client_report).collect::<Value>(),
-        "cut": reply.is_cut,
-    });
-    let gap = gap(&report);
-    report["complete"] = gap.is_none().into();
-    args.output.result(&report, &as_text(&report));
-    gap.map_or(Ok(ExitCode::SUCCESS), |gap| Err(ClientError::Failed(format!("the list may be incomplete: {gap}"))))
-}
-
-fn client_report(client: Option<&pb::UsingClient>) -> Value {
-    let client = client.cloned().unwrap_or_default();
-    json!({ "session": client.session, "host": client.host, "mountpoint": client.mountpoint })
-}
-
-fn process_report(client: Option<&pb::UsingClient>, process: Option<&pb::ProcessInfo>) -> Value {
-    let mut report = client_report(client);
-    report["pid"] = process.map(|process| process.pid).into();
-    report["program"] = process.map(|process| process.program.as_str()).into();
-    report["uid"] = process.map(|process| process.uid).into();
-    report["user"] = process.and_then(|process| user_name(process.uid)).into();
-    report
-}
-
-fn open_report(used: &pb::UsedOpen) -> Value {
-    let open = used.open.clone().unwrap_or_default();
-    let mut report = process_report(used.client.as_ref(), open.process.as_ref());
-    report["writes"] = open.writes.into();
-    report
-}
-
-fn lock_report(lock: &pb::UsedLock) -> Value {
-    let mut report = process_report(lock.client.as_ref(), lock.process.as_ref());
-    if lock.process.is_none() && lock.pid != 0 {
-        report["pid"] = lock.pid.into();
+    let report = Report {
+        complete: reply.silent.is_empty() && !reply.is_cut,
+        locks: reply.locks.into_iter().map(lock).collect(),
+        opens: reply.opens.into_iter().map(open).collect(),
+        silent: reply.silent.into_iter().map(client).collect(),
+        cut: reply.is_cut,
+    };
+    args.output.result(&json!(report), &as_text(&report));
+    if !report.complete {
+        return Err(ClientError::Failed(format!("the list may be incomplete: {}", gap(&report.silent))));
     }
-    report["waits"] = lock.waits.into();
-    report["kind"] = if lock.kind() == pb::LockKind::Flock { "flock" } else { "fcntl" }.into();
-    report["exclusive"] = (lock.mode() == pb::LockMode::Exclusive).into();
-    report["first_byte"] = lock.first_byte.into();
-    report["last_byte"] = lock.last_byte.into();
-    report
+    Ok(ExitCode::SUCCESS)
 }
 
-fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
+fn client(client: pb::UsingClient) -> Client {
+    Client { session: client.session, host: client.host, mountpoint: client.mountpoint }
 }
 
-/// Other machines choose these texts.
-fn cell(value: &Value) -> String {
-    match value {
-        Value::Null => "?".to_owned(),
-        Value::String(text) => text.printable().to_string(),
-        other => other.to_string(),
+fn process(of: Option<pb::UsingClient>, process: Option<pb::ProcessInfo>) -> Process {
+    let uid = process.as_ref().map(|process| process.uid);
+    Process {
+        client: client(of.unwrap_or_default()),
+        pid: process.as_ref().map(|process| process.pid),
+        program: process.map(|process| process.program),
+        uid,
+        user: uid.and_then(user_name),
     }
 }
 
-fn gap(report: &Value) -> Option<String> {
+fn open(used: pb::UsedOpen) -> Open {
+    let open = used.open.unwrap_or_default();
+    Open { process: process(used.client, open.process), writes: open.writes }
+}
+
+fn lock(lock: pb::UsedLock) -> Lock {
+    let kind = if lock.kind() == pb::LockKind::Flock { "flock" } else { "fcntl" };
+    let exclusive = lock.mode() == pb::LockMode::Exclusive;
+    let mut process = process(lock.client, lock.process);
+    process.pid = process.pid.or(Some(lock.pid).filter(|pid| *pid != 0));
+    Lock { process, waits: lock.waits, kind, exclusive, first_byte: lock.first_byte, last_byte: lock.last_byte }
+}
+
+/// A value that may be unknown. Other machines choose these texts, so they are escaped.
+fn cell(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "?".to_owned(), |value| value.to_string().printable().to_string())
+}
+
+/// Why a report is incomplete.
+fn gap(silent: &[Client]) -> String {
     const NAMED_MAX: usize = 5;
-    let silent = items(&report["silent"]);
     if silent.is_empty() {
-        return (report["cut"] == true).then(|| "there are too many locks or processes".to_owned());
+        return "there are too many locks or processes".to_owned();
     }
-    let name = |client: &Value| {
-        format!("{}:{} (session {})", cell(&client["host"]), cell(&client["mountpoint"]), client["session"])
+    let name = |Client { session, host, mountpoint }: &Client| {
+        format!("{}:{} (session {session})", cell(host.as_ref()), cell(mountpoint.as_ref()))
     };
     let mut names: Vec<String> = silent.iter().take(NAMED_MAX).map(name).collect();
     names.extend((silent.len() > NAMED_MAX).then(|| format!("{} more", silent.len() - NAMED_MAX)));
-    Some(format!("no answer from {}; such a client is stopped, cut off, or older than version 0.9", names.join(", ")))
+    format!("no answer from {}; such a client is stopped, cut off, or older than version 0.9", names.join(", "))
 }
 
-fn lock_in_words(lock: &Value) -> String {
-    let verb = if lock["waits"] == true { "waits for" } else { "holds" };
-    let mode = if lock["exclusive"] == true { "exclusive" } else { "shared" };
-    let range = match (lock["first_byte"].as_u64().unwrap_or(0), lock["last_byte"].as_u64()) {
+fn lock_in_words(lock: &Lock) -> String {
+    let verb = if lock.waits { "waits for" } else { "holds" };
+    let mode = if lock.exclusive { "exclusive" } else { "shared" };
+    let range = match (lock.first_byte, lock.last_byte) {
         (0, None) => String::new(),
         (first, None) => format!(" from byte {first}"),
         (first, Some(last)) => format!(" of bytes {first}-{last}"),
     };
-    format!("{verb} {mode} {} lock{range}", cell(&lock["kind"]))
+    format!("{verb} {mode} {} lock{range}", lock.kind)
 }
 
-fn as_text(report: &Value) -> String {
-    let (waits, held): (Vec<_>, Vec<_>) = items(&report["locks"]).iter().partition(|lock| lock["waits"] == true);
-    let locks = held.into_iter().chain(waits).map(|lock| (lock, lock_in_words(lock)));
-    let purpose = |open: &Value| if open["writes"] == true { "open for writing" } else { "open for reading" };
-    let opens = items(&report["opens"]).iter().map(|open| (open, purpose(open).to_owned()));
+fn as_text(report: &Report) -> String {
+    let (waits, held): (Vec<_>, Vec<_>) = report.locks.iter().partition(|lock| lock.waits);
+    let locks = held.into_iter().chain(waits).map(|lock| (&lock.process, lock_in_words(lock)));
+    let purpose = |open: &Open| if open.writes { "open for writing" } else { "open for reading" };
+    let opens = report.opens.iter().map(|open| (&open.process, purpose(open).to_owned()));
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
     table.set_header(["HOST", "MOUNT", "PID", "PROGRAM", "USER", "USE"]);
-    for (entry, what) in locks.chain(opens) {
-        let user = if entry["user"].is_null() { "uid" } else { "user" };
-        let cells = ["host", "mountpoint", "pid", "program", user].map(|key| cell(&entry[key]));
-        table.add_row(cells.into_iter().chain([what]));
+    for (Process { client, pid, program, uid, user }, what) in locks.chain(opens) {
+        table.add_row([
+            cell(client.host.as_ref()),
+            cell(client.mountpoint.as_ref()),
+            cell(*pid),
+            cell(program.as_ref()),
+            if user.is_some() { cell(user.as_ref()) } else { cell(*uid) },
+            what,
+        ]);
     }
-    match (table.row_count(), report["complete"] == true) {
+    match (table.row_count(), report.complete) {
         (0, true) => "nobody has it open or locked".to_owned(),
         (0, false) => String::new(),
         _ => table.trim_fmt(),
