@@ -2,12 +2,13 @@
 //! deletes it after the claim. `jobs` decides what there is to do. Each step can be repeated, so a controller
 //! that ended half-way, or a second one beside it, does no harm.
 
-use super::class::{self, Parameters};
+use super::class;
 use super::jobs::{
     Job, access_modes, capacity, check, check_class, class_of, is_our_claim, is_our_volume, jobs, name_of, requested,
     volume_for, without_finalizer,
 };
-use super::kube::{Kube, Refusal, Seen, Send, text};
+use super::kube::{Kube, Refusal, Resource, Seen, Send};
+use super::objects::{Claim, Metadata, StorageClass, Volume};
 use super::sources;
 use super::volumes::Volumes;
 use crate::DRIVER;
@@ -16,7 +17,7 @@ use crate::spec::volume_capability::{AccessMode, AccessType, MountVolume};
 use crate::spec::{CapacityRange, CreateVolumeRequest, VolumeCapability};
 use holdfast_daemon::task;
 use holdfast_proto::date::rfc3339;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::HashMap;
 use std::fmt::Display;
 use std::sync::Arc;
@@ -49,16 +50,13 @@ struct Tried {
 
 /// Works for ever.
 pub async fn run(kube: Arc<Kube>, volumes: Arc<Volumes>) {
-    let seen = [Seen::new(is_our_claim), Seen::new(is_our_volume)].map(Arc::new);
-    for (path, seen) in [CLAIMS, VOLUMES].into_iter().zip(seen.clone()) {
-        let kube = kube.clone();
-        task::spawn(async move { kube.follow(path, &seen).await });
-    }
+    let seen_claims = follow(&kube, CLAIMS, is_our_claim);
+    let seen_volumes = follow(&kube, VOLUMES, is_our_volume);
     let provisioner = Arc::new(Provisioner { kube, volumes });
     let mut tried: HashMap<String, Tried> = HashMap::new();
     let (mut running, mut long_jobs) = (JoinSet::new(), 0);
     loop {
-        let due = jobs(&seen[0].objects.lock(), &seen[1].objects.lock());
+        let due = jobs(&seen_claims.objects.lock(), &seen_volumes.objects.lock());
         tried.retain(|id, last| last.next.is_none() || due.iter().any(|job| job.id() == *id));
         for job in due {
             let (id, is_long) = (job.id(), job.is_long());
@@ -73,8 +71,8 @@ pub async fn run(kube: Arc<Kube>, volumes: Arc<Volumes>) {
             running.spawn(async move { (id, is_long, provisioner.work(job).await) });
         }
         tokio::select! {
-            () = seen[0].changed.notified() => {}
-            () = seen[1].changed.notified() => {}
+            () = seen_claims.changed.notified() => {}
+            () = seen_volumes.changed.notified() => {}
             () = tokio::time::sleep(PAUSE_MIN) => {}
             Some(Ok((id, is_long, done))) = running.join_next() => {
                 long_jobs -= usize::from(is_long);
@@ -87,37 +85,46 @@ pub async fn run(kube: Arc<Kube>, volumes: Arc<Volumes>) {
     }
 }
 
+/// Starts a task that keeps the returned objects up to date.
+fn follow<T>(kube: &Arc<Kube>, path: &'static str, keeps: fn(&T) -> bool) -> Arc<Seen<T>>
+where
+    T: Resource + std::marker::Send + 'static,
+{
+    let seen = Arc::new(Seen::new(keeps));
+    let kube = kube.clone();
+    let followed = seen.clone();
+    task::spawn(async move { kube.follow(path, &followed).await });
+    seen
+}
+
 impl Provisioner {
     /// False: it must be tried again.
     async fn work(&self, job: Job) -> bool {
-        let (about, done) = match &job {
-            Job::Make(claim) => (claim, Box::pin(self.make(claim)).await),
-            Job::Enlarge { claim, volume } => (claim, Box::pin(self.enlarge(claim, volume)).await),
-            Job::Reorder(volume) => (volume, self.reorder(volume).await),
-            Job::Delete(volume) => (volume, Box::pin(self.delete(volume)).await),
-            Job::Forget(volume) => (volume, self.forget(volume).await),
+        let done = match &job {
+            Job::Make(claim) => Box::pin(self.make(claim)).await,
+            Job::Enlarge { claim, volume } => Box::pin(self.enlarge(claim, volume)).await,
+            Job::Reorder(volume) => self.reorder(volume).await,
+            Job::Delete(volume) => Box::pin(self.delete(volume)).await,
+            Job::Forget(volume) => self.forget(volume).await,
         };
-        let name = text(&about["metadata"]["name"]);
+        let name = &job.about().name;
         match done {
             Ok(what) => tracing::info!(name, "{what}"),
             Err(why) => {
                 tracing::error!(name, why, "cannot give a claim what it needs");
-                self.tell(about, &why).await;
+                self.tell(job.about(), &why).await;
                 return false;
             }
         }
         true
     }
 
-    async fn make(&self, claim: &Value) -> Result<&'static str, String> {
-        let class = self.kube.get(&format!("{CLASSES}/{}", class_of(claim)?)).await.map_err(words)?;
+    async fn make(&self, claim: &Claim) -> Result<&'static str, String> {
+        let class: StorageClass = self.kube.get(&format!("{CLASSES}/{}", class_of(claim)?)).await.map_err(words)?;
         check_class(claim, &class)?;
-        let mut parameters = match &class["parameters"] {
-            Value::Null => Parameters::new(),
-            given => serde_json::from_value(given.clone()).map_err(words)?,
-        };
-        let metadata = &claim["metadata"];
-        class::add_claim(&mut parameters, text(&metadata["namespace"]), text(&metadata["name"]), name_of(claim));
+        let mut parameters = class.parameters.clone();
+        let Metadata { namespace, name, .. } = &claim.metadata;
+        class::add_claim(&mut parameters, namespace.clone(), name.clone(), name_of(claim));
         let secret = class::secret(&parameters)?;
         check(claim)?;
         let wanted = requested(claim).and_then(|bytes| i64::try_from(bytes).ok()).ok_or("the claim names no size")?;
@@ -136,14 +143,14 @@ impl Provisioner {
         let volume = volume_for(claim, &class, secret, &made.volume_id, made.capacity_bytes as u64);
         match self.kube.send(Send::Create, VOLUMES, &volume).await {
             Err(Refusal { status: 409, .. }) => {}
-            sent => drop(sent.map_err(words)?),
+            sent => sent.map_err(words)?,
         }
         Ok("made a volume")
     }
 
-    async fn enlarge(&self, claim: &Value, volume: &Value) -> Result<&'static str, String> {
+    async fn enlarge(&self, claim: &Claim, volume: &Volume) -> Result<&'static str, String> {
         let wanted = requested(claim).and_then(|bytes| i64::try_from(bytes).ok()).ok_or("the claim names no size")?;
-        let id = volume["spec"]["csi"]["volumeHandle"].as_str().unwrap_or_default();
+        let id = &volume.spec.csi.volume_handle;
         let range = CapacityRange { required_bytes: wanted, limit_bytes: 0 };
         let bytes = self.volumes.expand(id, Some(range)).await.map_err(|status| status.message().to_owned())?;
         let capacity = json!({"capacity": {"storage": capacity(claim, bytes)}});
@@ -154,45 +161,44 @@ impl Provisioner {
         Ok("enlarged a volume")
     }
 
-    async fn reorder(&self, volume: &Value) -> Result<&'static str, String> {
-        let change = json!({"spec": {"accessModes": access_modes(volume)}});
+    async fn reorder(&self, volume: &Volume) -> Result<&'static str, String> {
+        let change = json!({"spec": {"accessModes": access_modes(&volume.spec.access_modes)}});
         self.kube.send(Send::Merge, &path_of_volume(volume), &change).await.map_err(words)?;
         Ok("reordered the access modes of a volume")
     }
 
-    async fn delete(&self, volume: &Value) -> Result<&'static str, String> {
-        let id = volume["spec"]["csi"]["volumeHandle"].as_str().unwrap_or_default();
+    async fn delete(&self, volume: &Volume) -> Result<&'static str, String> {
+        let id = &volume.spec.csi.volume_handle;
         self.volumes.delete(id).await.map_err(|status| status.message().to_owned())?;
         let path = path_of_volume(volume);
         for (how, object) in [(Send::Merge, without_finalizer(volume)), (Send::Delete, json!({}))] {
             match self.kube.send(how, &path, &object).await {
                 Err(Refusal { status: 404, .. }) => break,
-                sent => drop(sent.map_err(words)?),
+                sent => sent.map_err(words)?,
             }
         }
         Ok("deleted a volume")
     }
 
-    async fn forget(&self, volume: &Value) -> Result<&'static str, String> {
+    async fn forget(&self, volume: &Volume) -> Result<&'static str, String> {
         let path = path_of_volume(volume);
         match self.kube.send(Send::Merge, &path, &without_finalizer(volume)).await {
             Err(Refusal { status: 404, .. }) => {}
-            sent => drop(sent.map_err(words)?),
+            sent => sent.map_err(words)?,
         }
         Ok("forgot a volume, whose files stay")
     }
 
     /// Shows a failure where `kubectl describe` finds it.
-    async fn tell(&self, about: &Value, why: &str) {
-        let metadata = &about["metadata"];
-        let seconds = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs() as i64);
-        let (name, now) = (text(&metadata["name"]), rfc3339(seconds));
-        let namespace = metadata["namespace"].as_str().unwrap_or("default");
-        let kind = if metadata["namespace"].is_null() { "PersistentVolume" } else { "PersistentVolumeClaim" };
+    async fn tell(&self, about: &Metadata, why: &str) {
+        let now = rfc3339(UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs() as i64));
+        let own_namespace = Some(about.namespace.as_str()).filter(|namespace| !namespace.is_empty());
+        let namespace = own_namespace.unwrap_or("default");
+        let kind = if own_namespace.is_none() { "PersistentVolume" } else { "PersistentVolumeClaim" };
         let event = json!({
-            "metadata": {"generateName": format!("{name}."), "namespace": namespace},
+            "metadata": {"generateName": format!("{}.", about.name), "namespace": namespace},
             "involvedObject": {
-                "apiVersion": "v1", "kind": kind, "namespace": metadata["namespace"], "name": name, "uid": metadata["uid"],
+                "apiVersion": "v1", "kind": kind, "namespace": own_namespace, "name": about.name, "uid": about.uid,
             },
             "type": "Warning", "reason": "VolumeFailed", "message": why, "source": {"component": DRIVER},
             "firstTimestamp": now, "lastTimestamp": now, "count": 1,
@@ -209,11 +215,10 @@ fn words(error: impl Display) -> String {
     error.to_string()
 }
 
-fn path_of(claim: &Value) -> String {
-    let part = |field: &str| text(&claim["metadata"][field]);
-    format!("/api/v1/namespaces/{}/persistentvolumeclaims/{}", part("namespace"), part("name"))
+fn path_of(claim: &Claim) -> String {
+    format!("/api/v1/namespaces/{}/persistentvolumeclaims/{}", claim.metadata.namespace, claim.metadata.name)
 }
 
-fn path_of_volume(volume: &Value) -> String {
-    format!("{VOLUMES}/{}", text(&volume["metadata"]["name"]))
+fn path_of_volume(volume: &Volume) -> String {
+    format!("{VOLUMES}/{}", volume.metadata.name)
 }

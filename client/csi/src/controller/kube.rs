@@ -1,9 +1,12 @@
 //! The API of a Kubernetes cluster: the few calls that claims need. Each first build would pay for the crate `kube`:
 //! version 5.3 adds 28 crates, or 44 with its watcher, and k8s-openapi alone takes 16 s of a core without optimisation.
 
+use super::objects::Metadata;
 use futures::StreamExt;
 use holdfast_common::error::{ClientError, with_causes};
 use parking_lot::Mutex;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -54,6 +57,39 @@ impl From<std::io::Error> for Refusal {
     }
 }
 
+/// The body of an answer that is no success.
+#[derive(Deserialize)]
+struct Failure {
+    message: String,
+}
+
+/// A part of a list.
+#[derive(Deserialize)]
+struct Page<T> {
+    metadata: PagePosition,
+    items: Option<Vec<T>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct PagePosition {
+    resource_version: String,
+    /// Asks for the next page. Empty: this is the last one.
+    r#continue: String,
+}
+
+/// A line of a watch.
+#[derive(Deserialize)]
+struct Event<T> {
+    r#type: String,
+    object: T,
+}
+
+/// An object that can be listed and watched.
+pub trait Resource: DeserializeOwned + AsRef<Metadata> {}
+
+impl<T: DeserializeOwned + AsRef<Metadata>> Resource for T {}
+
 /// How a change is sent.
 #[derive(Clone, Copy)]
 pub enum Send {
@@ -99,38 +135,40 @@ impl Kube {
         if status.is_success() {
             return Ok(response);
         }
-        let said: Value = serde_json::from_slice(&response.bytes().await?).unwrap_or_default();
-        let message = said["message"].as_str().map_or_else(|| status.to_string(), str::to_owned);
+        let said = serde_json::from_slice::<Failure>(&response.bytes().await?);
+        let message = said.map_or_else(|_| status.to_string(), |said| said.message);
         Err(Refusal { status: status.as_u16(), message })
     }
 
-    async fn value(&self, request: reqwest::RequestBuilder) -> Result<Value, Refusal> {
+    async fn read<T: DeserializeOwned>(&self, request: reqwest::RequestBuilder) -> Result<T, Refusal> {
         let bytes = self.ask(request.timeout(TIMEOUT)).await?.bytes().await?;
         serde_json::from_slice(&bytes).map_err(|error| Refusal { status: 0, message: error.to_string() })
     }
 
     /// # Errors
     /// Status 404: there is no such object.
-    pub async fn get(&self, path: &str) -> Result<Value, Refusal> {
-        self.value(self.http.get(format!("{}{path}", self.url))).await
+    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Refusal> {
+        self.read(self.http.get(format!("{}{path}", self.url))).await
     }
 
     /// Creates, changes or deletes an object.
     ///
     /// # Errors
     /// Status 409: the object exists. 404: it does not.
-    pub async fn send(&self, how: Send, path: &str, object: &Value) -> Result<Value, Refusal> {
+    pub async fn send(&self, how: Send, path: &str, object: &Value) -> Result<(), Refusal> {
         let url = format!("{}{path}", self.url);
         let (request, kind) = match how {
             Send::Create => (self.http.post(url), "application/json"),
             Send::Merge => (self.http.patch(url), "application/merge-patch+json"),
             Send::Delete => (self.http.delete(url), "application/json"),
         };
-        self.value(request.header("Content-Type", kind).body(object.to_string())).await
+        let request = request.header("Content-Type", kind).body(object.to_string());
+        self.ask(request.timeout(TIMEOUT)).await?.bytes().await?;
+        Ok(())
     }
 
     /// Keeps `seen` as the cluster's objects of one kind are. Ends never.
-    pub async fn follow(&self, path: &str, seen: &Seen) {
+    pub async fn follow<T: Resource>(&self, path: &str, seen: &Seen<T>) {
         loop {
             if let Err(error) = self.follow_once(path, seen).await {
                 tracing::warn!(path, %error, "cannot follow");
@@ -143,30 +181,30 @@ impl Kube {
     ///
     /// # Errors
     /// Status 400: the selector is invalid.
-    pub async fn list(
+    pub async fn list<T: Resource>(
         &self,
         path: &str,
         selector: &str,
-        keeps: fn(&Value) -> bool,
-    ) -> Result<(HashMap<String, Value>, String), Refusal> {
+        keeps: fn(&T) -> bool,
+    ) -> Result<(HashMap<String, T>, String), Refusal> {
         let url = reqwest::Url::parse(&format!("{}{path}?limit={PAGE}", self.url));
         let url = url.map_err(|error| Refusal { status: 0, message: error.to_string() })?;
         let (mut all, mut next) = (HashMap::new(), String::new());
         loop {
             let mut url = url.clone();
             url.query_pairs_mut().append_pair("labelSelector", selector).append_pair("continue", &next);
-            let page = self.value(self.http.get(url)).await?;
-            let objects = page["items"].as_array().into_iter().flatten().filter(|object| keeps(object));
-            all.extend(objects.map(|object| (uid(object), object.clone())));
-            next = text(&page["metadata"]["continue"]);
+            let page: Page<T> = self.read(self.http.get(url)).await?;
+            let objects = page.items.into_iter().flatten().filter(keeps);
+            all.extend(objects.map(|object| (object.as_ref().uid.clone(), object)));
+            next = page.metadata.r#continue;
             if next.is_empty() {
-                return Ok((all, text(&page["metadata"]["resourceVersion"])));
+                return Ok((all, page.metadata.resource_version));
             }
         }
     }
 
     /// Lists all objects, and then follows their changes, until the server has forgotten what came next.
-    async fn follow_once(&self, path: &str, seen: &Seen) -> Result<(), Refusal> {
+    async fn follow_once<T: Resource>(&self, path: &str, seen: &Seen<T>) -> Result<(), Refusal> {
         let (all, mut version) = self.list(path, "", seen.keeps).await?;
         *seen.objects.lock() = all;
         seen.changed.notify_one();
@@ -190,56 +228,50 @@ impl Kube {
     }
 }
 
-pub fn text(value: &Value) -> String {
-    value.as_str().unwrap_or_default().to_owned()
-}
-
-pub fn uid(object: &Value) -> String {
-    text(&object["metadata"]["uid"])
-}
-
 /// The objects of one kind, by uid.
-pub struct Seen {
-    pub objects: Mutex<HashMap<String, Value>>,
-    keeps: fn(&Value) -> bool,
+pub struct Seen<T> {
+    pub objects: Mutex<HashMap<String, T>>,
+    keeps: fn(&T) -> bool,
     pub changed: Notify,
 }
 
-impl Seen {
+impl<T: Resource> Seen<T> {
     /// `keeps` says which objects matter. No others are kept in memory.
-    pub fn new(keeps: fn(&Value) -> bool) -> Seen {
+    pub fn new(keeps: fn(&T) -> bool) -> Seen<T> {
         Seen { objects: Mutex::default(), keeps, changed: Notify::new() }
     }
 
     /// Takes a line of a watch. Returns the version from which the next watch goes on. None: all must be listed again.
     fn take_in(&self, line: &[u8]) -> Option<String> {
-        let event: Value = serde_json::from_slice(line).ok()?;
-        let (kind, object) = (event["type"].as_str()?, &event["object"]);
+        let Event::<T> { r#type: kind, object } = serde_json::from_slice(line).ok()?;
         if kind == "ERROR" {
             return None;
         }
+        let Metadata { uid, resource_version, .. } = object.as_ref().clone();
         let mut objects = self.objects.lock();
-        if kind != "DELETED" && (self.keeps)(object) {
-            objects.insert(uid(object), object.clone());
+        if kind != "DELETED" && (self.keeps)(&object) {
+            objects.insert(uid, object);
         } else if kind != "BOOKMARK" {
-            objects.remove(&uid(object));
+            objects.remove(&uid);
         }
         drop(objects);
         self.changed.notify_one();
-        Some(text(&object["metadata"]["resourceVersion"]))
+        Some(resource_version)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::objects::Claim;
     use super::*;
     use serde_json::json;
 
     #[test]
     fn a_watch_keeps_what_matters_and_says_when_it_has_missed_something() {
-        let seen = Seen::new(|object| object["ours"] == true);
+        let seen = Seen::new(|claim: &Claim| claim.metadata.name == "ours");
         let take = |kind: &str, uid: &str, ours: bool| {
-            let object = json!({"metadata": {"uid": uid, "resourceVersion": "7"}, "ours": ours});
+            let name = if ours { "ours" } else { "theirs" };
+            let object = json!({"metadata": {"uid": uid, "resourceVersion": "7", "name": name}});
             seen.take_in(json!({"type": kind, "object": object}).to_string().as_bytes())
         };
         assert_eq!(take("ADDED", "a", true).as_deref(), Some("7"));

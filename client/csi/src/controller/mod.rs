@@ -7,6 +7,7 @@ mod clones;
 mod dirs;
 mod jobs;
 mod kube;
+mod objects;
 mod quantity;
 mod renewal;
 mod schedule;

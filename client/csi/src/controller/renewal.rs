@@ -2,11 +2,13 @@
 //! Invariant: only certificates of the given authority change, and each keeps its key, identity and hosts.
 
 use super::kube::{ApiAccess, Kube, Send};
+use super::objects::Secret;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use holdfast_admin::authority::Authority;
 use holdfast_admin::install::renewed;
 use holdfast_common::error::{ClientError, Context};
-use serde_json::{Map, Value, json};
+use serde_json::json;
+use std::collections::BTreeMap;
 
 /// # Errors
 /// A Secret cannot be read or changed. The others are renewed nevertheless.
@@ -31,22 +33,22 @@ pub async fn renew_secrets(
 }
 
 async fn renew(kube: &Kube, authority: &Authority, path: &str) -> Result<usize, ClientError> {
-    let secret = kube.get(path).await.context("cannot read it")?;
+    let secret: Secret = kube.get(path).await.context("cannot read it")?;
     let files = renewed_files(authority, &secret)?;
     let count = files.len();
     if count > 0 {
         // With the version, Kubernetes refuses the change if somebody has put in another key meanwhile.
-        let change = json!({"metadata": {"resourceVersion": secret["metadata"]["resourceVersion"]}, "data": files});
+        let change = json!({"metadata": {"resourceVersion": secret.metadata.resource_version}, "data": files});
         kube.send(Send::Merge, path, &change).await.context("cannot change it")?;
     }
     Ok(count)
 }
 
-fn renewed_files(authority: &Authority, secret: &Value) -> Result<Map<String, Value>, ClientError> {
-    let mut files = Map::new();
-    for (name, encoded) in secret["data"].as_object().into_iter().flatten().filter(|(name, _)| name.ends_with(".pem")) {
-        let old = BASE64_STANDARD.decode(encoded.as_str().unwrap_or_default()).context(name)?;
-        files.extend(renewed(authority, &old)?.map(|new| (name.clone(), BASE64_STANDARD.encode(new).into())));
+fn renewed_files(authority: &Authority, secret: &Secret) -> Result<BTreeMap<String, String>, ClientError> {
+    let mut files = BTreeMap::new();
+    for (name, encoded) in secret.data.iter().filter(|(name, _)| name.ends_with(".pem")) {
+        let old = BASE64_STANDARD.decode(encoded.as_deref().unwrap_or_default()).context(name)?;
+        files.extend(renewed(authority, &old)?.map(|new| (name.clone(), BASE64_STANDARD.encode(new))));
     }
     Ok(files)
 }
@@ -72,13 +74,12 @@ mod tests {
             [&ca, &due, &due.with_extension("key"), &issue(&ours, "young", 800), &issue(&theirs, "foreign", 20)];
         let data = files.map(|file| {
             let name = file.file_name().expect("a name").to_string_lossy().into_owned();
-            (name, BASE64_STANDARD.encode(fs::read(file).expect("reads")).into())
+            (name, Some(BASE64_STANDARD.encode(fs::read(file).expect("reads"))))
         });
-        let changed = renewed_files(&ours, &json!({"data": Map::from_iter(data)})).expect("renews");
+        let changed = renewed_files(&ours, &Secret { data: data.into(), ..Secret::default() }).expect("renews");
         assert_eq!(Vec::from_iter(changed.keys()), ["due.pem"]);
         let old = read(&due).expect("reads");
-        fs::write(&due, BASE64_STANDARD.decode(changed["due.pem"].as_str().expect("text")).expect("decodes"))
-            .expect("writes");
+        fs::write(&due, BASE64_STANDARD.decode(&changed["due.pem"]).expect("decodes")).expect("writes");
         let new = read(&due).expect("reads");
         assert_eq!(certificate::key_id(&new), certificate::key_id(&old));
         assert!(certificate::ends(&new) > certificate::ends(&old));

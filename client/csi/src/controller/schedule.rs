@@ -5,7 +5,7 @@
 use super::claims::{CLAIMS, VOLUMES};
 use super::dirs::{self, capacity};
 use super::jobs::{is_our_claim, is_our_volume};
-use super::kube::{Kube, text};
+use super::kube::{Kube, Refusal};
 use super::volumes::{Volumes, status};
 use holdfast_admin::time::now;
 use holdfast_admin::tree::Tree;
@@ -27,24 +27,19 @@ pub struct Schedule {
 
 /// A claim that fails does not stop the others.
 pub async fn run(kube: &Kube, volumes: &Volumes, schedule: &Schedule) -> Result<(), ClientError> {
-    let list = async |path, selector, keeps| {
-        kube.list(path, selector, keeps)
-            .await
-            .map(|(all, _)| all)
-            .map_err(|error| ClientError::Failed(error.to_string()))
-    };
-    let claims = list(CLAIMS, schedule.selector.as_str(), is_our_claim as fn(&_) -> _).await?;
-    let staying = claims.iter().filter(|(_, claim)| claim["metadata"]["deletionTimestamp"].is_null());
+    let failure = |error: Refusal| ClientError::Failed(error.to_string());
+    let (claims, _) = kube.list(CLAIMS, &schedule.selector, is_our_claim).await.map_err(failure)?;
+    let staying = claims.iter().filter(|(_, claim)| !claim.metadata.is_being_deleted());
     let wanted: HashSet<&String> = staying.map(|(uid, _)| uid).collect();
     let (mut count, mut failed) = (0, 0);
-    for volume in list(VOLUMES, "", is_our_volume).await?.values() {
-        let (claim, id) = (&volume["spec"]["claimRef"], text(&volume["spec"]["csi"]["volumeHandle"]));
-        if !wanted.contains(&text(&claim["uid"])) {
+    for volume in kube.list(VOLUMES, "", is_our_volume).await.map_err(failure)?.0.values() {
+        let (claim, id) = (&volume.spec.claim_ref, &volume.spec.csi.volume_handle);
+        if !wanted.contains(&claim.uid) {
             continue;
         }
-        let claim = format!("{}/{}", text(&claim["namespace"]), text(&claim["name"]));
+        let claim = format!("{}/{}", claim.namespace, claim.name);
         let taken = async {
-            let (tree, ino) = volumes.find_source(&id).await?;
+            let (tree, ino) = volumes.find_source(id).await?;
             take(&tree, ino, schedule).await.map_err(status)
         };
         count += 1;
