@@ -7,16 +7,17 @@ use crate::raft::peers::channel::connect_lazy;
 use crate::raft::peers::dial;
 use crate::raft::state::state_machine::NodeStore;
 use crate::rpc::admin::admin_http;
-use crate::rpc::clients::activity::Report;
 use crate::rpc::clients::activity::timeline::Answers;
+use crate::rpc::clients::activity::{Report, Slow};
 use crate::rpc::clients::push::Hub;
 use crate::rpc::clients::push::answers::BATCH;
 use crate::rpc::clients::top::Delays;
 use crate::rpc::clients::unsaved;
 use futures::future::join_all;
-use holdfast_daemon::findings::{self, Finding};
+use holdfast_daemon::clusters;
+use holdfast_daemon::findings::{self, Finding, NotChecked};
 use holdfast_daemon::nodes::{self, NodeError, NodeView};
-use holdfast_daemon::{clusters, show};
+use holdfast_daemon::show::{self, CacheGroup};
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::pb::{self, admin_client::AdminClient};
 use holdfast_rules::apply::tree::trash;
@@ -24,6 +25,7 @@ use holdfast_rules::query::{background, losses};
 use holdfast_rules::store::{
     KvCommit, KvRead, StoreError, backup_record, custody_record, read, replica_record, upkeep_record,
 };
+use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
@@ -32,7 +34,57 @@ use tonic::codegen::StdError;
 
 const PEER_DEADLINE: Duration = Duration::from_secs(2);
 
-pub(crate) async fn gather(parts: &Parts) -> Result<Value, StdError> {
+/// All that the page and its JSON show. It has no secrets, and not the way to a primary bucket.
+#[derive(Default)]
+pub(crate) struct Facts {
+    /// The id of the node that has gathered the facts.
+    pub node: u64,
+    pub time: String,
+    pub nodes: Vec<NodeView>,
+    pub findings: Vec<Finding>,
+    /// The findings without what the operator may have chosen.
+    pub problems: Vec<Finding>,
+    pub not_checked: Vec<NotChecked>,
+    /// One for each minute, the current one first.
+    pub last_hour: Vec<Answers>,
+    pub slow: Vec<Slow>,
+    pub volumes: Vec<Volume>,
+}
+
+/// As `holdfast status` shows it, with more about each session.
+#[derive(Serialize)]
+pub(crate) struct Volume {
+    #[serde(flatten)]
+    pub status: show::Status,
+    pub sessions: Vec<Client>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Client {
+    #[serde(flatten)]
+    pub info: show::Session,
+    /// The counts of the last minute, by operation.
+    pub requests: Option<BTreeMap<String, u64>>,
+    /// None: the client answers the leader in time.
+    pub delays: Option<Delays>,
+}
+
+impl Facts {
+    pub fn as_json(&self) -> Value {
+        let mut object = nodes::as_json(&self.nodes);
+        object["node"] = self.node.into();
+        object["time"] = json!(self.time);
+        object["problems"] = self.problems.iter().map(Finding::line).collect();
+        object["findings"] = self.findings.iter().map(Finding::as_json).collect();
+        object["not_checked"] = self.not_checked.iter().map(NotChecked::as_json).collect();
+        object["last_hour"] = json!(self.last_hour);
+        object["slow"] = json!(self.slow);
+        object["volumes"] = json!(self.volumes);
+        object
+    }
+}
+
+pub(crate) async fn gather(parts: &Parts) -> Result<Facts, StdError> {
     let own = parts.admin.0.status();
     let mut answers =
         join_all(own.members.iter().filter(|peer| peer.id != own.id).map(|peer| ask(parts, &peer.addr))).await;
@@ -51,7 +103,7 @@ pub(crate) async fn gather(parts: &Parts) -> Result<Value, StdError> {
         node.store().view(|view| volumes(view, sessions, &unsaved))
     })
     .await??;
-    let (delays, groups) =
+    let (delays, mut groups) =
         tokio::join!(of_leader(parts, &views, DELAYS_PATH, Hub::delays), of_leader(parts, &views, GROUPS_PATH, groups));
     for volume in &mut volumes {
         volume.waiting_jobs =
@@ -59,23 +111,24 @@ pub(crate) async fn gather(parts: &Parts) -> Result<Value, StdError> {
     }
     let now = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
 
-    let mut facts = nodes::as_json(&views);
-    facts["node"] = own.id.into();
-    facts["time"] = rfc3339(now as i64).into();
-    facts["problems"] = findings::problems(&views, &volumes, now).iter().map(Finding::line).collect();
-    facts["findings"] = findings::all(&views, &volumes, now).iter().map(Finding::as_json).collect();
-    let unprobed = volumes.iter().filter_map(|volume| findings::volume::unprobed(volume, now as i64));
-    facts["not_checked"] = unprobed.map(|gap| gap.as_json()).collect();
-    facts["last_hour"] = json!(last_hour(parts, &views).await);
-    facts["slow"] = json!(report.slow);
+    let facts = Facts {
+        node: own.id,
+        time: rfc3339(now as i64),
+        findings: findings::all(&views, &volumes, now),
+        problems: findings::problems(&views, &volumes, now),
+        not_checked: volumes.iter().filter_map(|volume| findings::volume::unprobed(volume, now as i64)).collect(),
+        last_hour: last_hour(parts, &views).await,
+        slow: report.slow.clone(),
+        nodes: views,
+        volumes: Vec::new(),
+    };
     // With thousands of sessions, this would hold up the clients of its thread.
-    let shown = move || volumes.iter().map(|volume| shown(volume, &report, &delays, &groups)).collect();
-    facts["volumes"] = crate::blocking::spawn(shown).await?;
-    Ok(facts)
+    let shown = move || volumes.iter().map(|volume| shown(volume, &report, &delays, &mut groups)).collect();
+    Ok(Facts { volumes: crate::blocking::spawn(shown).await?, ..facts })
 }
 
 /// By volume.
-pub fn groups(hub: &Hub) -> BTreeMap<u32, Vec<Value>> {
+pub fn groups(hub: &Hub) -> BTreeMap<u32, Vec<CacheGroup>> {
     let (mut shown, all) =
         (BTreeMap::<_, Vec<_>>::new(), hub.fleet.groups.lock().status(None, std::time::Instant::now()));
     all.iter().for_each(|(volume, group)| shown.entry(*volume).or_default().push(show::cache_group(group)));
@@ -193,15 +246,15 @@ fn shown(
     volume: &pb::VolumeStatusReply,
     report: &Report,
     delays: &BTreeMap<u64, Delays>,
-    groups: &BTreeMap<u32, Vec<Value>>,
-) -> Value {
-    let mut shown = show::status(volume);
-    let groups = volume.settings.as_ref().and_then(|settings| groups.get(&settings.id));
-    shown["cache_groups"] = groups.cloned().unwrap_or_default().into();
-    shown["storage"] = json!({ "kind": shown["storage"]["kind"] });
-    for (at, session) in volume.sessions.iter().enumerate() {
-        shown["sessions"][at]["requests"] = json!(report.requests.get(&session.session));
-        shown["sessions"][at]["delays"] = json!(delays.get(&session.session));
-    }
-    shown
+    groups: &mut BTreeMap<u32, Vec<CacheGroup>>,
+) -> Volume {
+    let mut status = show::status(volume, None);
+    status.cache_groups = volume.settings.as_ref().and_then(|settings| groups.remove(&settings.id)).unwrap_or_default();
+    status.settings.storage.access = None;
+    let client = |info: show::Session| Client {
+        requests: report.requests.get(&info.session).cloned(),
+        delays: delays.get(&info.session).copied(),
+        info,
+    };
+    Volume { status, sessions: show::sessions(volume).into_iter().map(client).collect() }
 }

@@ -1,18 +1,20 @@
-//! Pure: the facts as HTML, without scripts. Every value passes `text`, which escapes it.
+//! Pure: the facts as a page of HTML, without scripts.
 
-use crate::rpc::clients::activity::SLOW;
+use super::facts::{Client, Facts, Volume};
+use super::markup::{NOTHING, bad, number, size, table, text, time, with_commands};
+use super::{plot, space};
+use crate::rpc::clients::activity::{SLOW, Slow};
 use holdfast_daemon::counted::counted;
-use holdfast_daemon::findings::Severity;
-use holdfast_daemon::units::show_size;
-use serde_json::Value;
+use holdfast_daemon::findings::{Finding, NotChecked, Severity};
+use holdfast_daemon::nodes::{self, NodeView};
+use holdfast_daemon::show::{CacheGroup, SessionKind, Settings, Status, Unsaved};
+use maud::{DOCTYPE, Html, html};
 use std::cmp::Reverse;
 
-const STYLE: &str = include_str!("style.css");
-/// The JSON has all.
-const ROWS_MAX: usize = 500;
+const STYLE: Html = Html::from_already_escaped_const(include_str!("style.css"));
 const REFRESH_S: u32 = 10;
+/// So many kinds of requests are named for each client.
 const OPS_MAX: usize = 4;
-const NOTHING: &str = "–";
 /// Requests whose names mean nothing to an operator. The JSON and the metrics have the names.
 const OPERATIONS: [(&str, &str); 13] = [
     ("ahead", "writeback batch"),
@@ -30,171 +32,144 @@ const OPERATIONS: [(&str, &str); 13] = [
     ("pack", "compact"),
 ];
 
-pub(super) fn text(value: &Value) -> String {
-    let plain = match value {
-        Value::Null => NOTHING.to_owned(),
-        Value::String(text) if text.is_empty() => NOTHING.to_owned(),
-        Value::String(text) => text.replace(char::is_control, "\u{fffd}"),
-        other => other.to_string(),
-    };
-    plain.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
-}
-
-fn operation(name: &str) -> String {
-    text(&OPERATIONS.iter().find(|(known, _)| *known == name).map_or(name, |(_, words)| words).into())
-}
-
-fn size(value: &Value) -> String {
-    value.as_u64().map_or_else(|| NOTHING.to_owned(), show_size)
-}
-
-pub(super) fn time(value: &Value) -> String {
-    text(value).replace('T', " ").replace('Z', " UTC")
-}
-
-pub(super) fn items(value: &Value) -> &[Value] {
-    value.as_array().map_or(&[], Vec::as_slice)
-}
-
-/// A head that begins with # is that of a column of numbers. Cells are HTML.
-fn table<const N: usize>(title: &str, heads: [&str; N], rows: Vec<[String; N]>, if_empty: &str) -> String {
-    if rows.is_empty() {
-        return format!("<h2>{title}</h2>\n<p class=quiet>{if_empty}</p>\n");
-    }
-    let row = |tag: &str, cells: &[String; N]| {
-        let class = |head: &str| if head.starts_with('#') { " class=number" } else { "" };
-        let cells: Vec<_> =
-            heads.iter().zip(cells).map(|(head, cell)| format!("<{tag}{}>{cell}</{tag}>", class(head))).collect();
-        format!("<tr>{}</tr>\n", cells.concat())
-    };
-    let head = row("th", &heads.map(|head| head.trim_start_matches('#').to_owned()));
-    let body: String = rows.iter().take(ROWS_MAX).map(|cells| row("td", cells)).collect();
-    let more = match rows.len().saturating_sub(ROWS_MAX) {
-        0 => String::new(),
-        more => format!("<p class=quiet>The JSON has {more} more.</p>\n"),
-    };
-    format!(
-        "<h2>{title}</h2>\n<div class=table><table><thead>{head}</thead><tbody>\n{body}</tbody></table></div>\n{more}"
-    )
-}
-
-pub fn page(facts: &Value) -> String {
-    let is_advice = |finding: &&Value| finding["severity"] == Severity::Advice.code();
-    let (advice, failures): (Vec<_>, Vec<_>) = items(&facts["findings"]).iter().partition(is_advice);
-    let gaps = items(&facts["not_checked"]);
-    let verdict = match gaps {
-        [] => "<p class=\"box good\">Nothing is wrong.</p>\n",
-        _ => "<p class=\"box advice\">No problem was found, but not everything was checked.</p>\n",
-    };
+pub fn page(facts: &Facts) -> String {
+    let (advice, failures): (Vec<_>, Vec<_>) =
+        facts.findings.iter().partition(|finding| finding.severity == Severity::Advice);
+    let is_fully_checked = facts.not_checked.is_empty();
     let state = match failures.len() {
-        0 if !gaps.is_empty() => "not fully checked".to_owned(),
-        0 => "healthy".to_owned(),
+        0 if is_fully_checked => "healthy".to_owned(),
+        0 => "not fully checked".to_owned(),
         count => counted(count, "problem", "problems"),
     };
-    let leader = match &facts["leader"] {
-        Value::Null => "No node leads.".to_owned(),
-        leader => format!("Node {} leads, in term {}.", text(leader), text(&facts["term"])),
+    let page = html! {
+        (DOCTYPE)
+        html lang="en" {
+            meta charset="utf-8";
+            meta http-equiv="refresh" content=(REFRESH_S);
+            meta name="viewport" content="width=device-width, initial-scale=1";
+            title { "Holdfast: " (state) }
+            style { (STYLE) }
+            main {
+                (heading(facts))
+                @if !failures.is_empty() {
+                    (findings("What is wrong", "bad", &failures))
+                } @else if is_fully_checked {
+                    p.box.good { "Nothing is wrong." }
+                } @else {
+                    p.box.advice { "No problem was found, but not everything was checked." }
+                }
+                @if !is_fully_checked { (not_checked(&facts.not_checked)) }
+                @if !advice.is_empty() { (findings("Advice", "advice", &advice)) }
+                (plot::last_hour(&facts.last_hour))
+                (node_table(&facts.nodes))
+                (volumes(facts))
+                (space::charts(&facts.volumes))
+                (upkeep(facts))
+                (groups(facts))
+                (unsaved(facts))
+                (late(facts))
+                (client_table(facts))
+                (slow(facts))
+            }
+        }
     };
-    let (node, time) = (text(&facts["node"]), time(&facts["time"]));
-    let parts = [
-        findings("What is wrong", "bad", &failures).unwrap_or_else(|| verdict.to_owned()),
-        not_checked(gaps),
-        findings("Advice", "advice", &advice).unwrap_or_default(),
-        super::plot::last_hour(facts),
-        nodes(facts),
-        volumes(facts),
-        super::space::charts(facts),
-        upkeep(facts),
-        groups(facts),
-        unsaved(facts),
-        late(facts),
-        mounts(facts),
-        slow(facts),
-    ]
-    .concat();
-    format!(
-        "<!doctype html>\n<html lang=en>\n<meta charset=utf-8>\n<meta http-equiv=refresh content={REFRESH_S}>\n\
-         <meta name=viewport content=\"width=device-width, initial-scale=1\">\n\
-         <title>Holdfast: {state}</title>\n<style>\n{STYLE}</style>\n<main>\n<h1>Holdfast</h1>\n\
-         <p>{leader} <span class=quiet>As node {node} saw it at {time}.</span> \
-         <a href=status.json>JSON</a></p>\n{parts}</main>\n</html>\n"
-    )
+    page.into_string()
 }
 
-/// Text whose commands stand between backticks.
-fn with_commands(value: &Value) -> String {
-    let code =
-        |(at, piece): (usize, &str)| if at % 2 == 1 { format!("<code>{piece}</code>") } else { piece.to_owned() };
-    text(value).split('`').enumerate().map(code).collect()
+fn heading(facts: &Facts) -> Html {
+    html! {
+        h1 { "Holdfast" }
+        p {
+            @if let Some(leader) = nodes::leader_of(&facts.nodes) {
+                "Node " (leader.id) " leads, in term " (leader.term) ". "
+            } @else {
+                "No node leads. "
+            }
+            span.quiet { "As node " (facts.node) " saw it at " (time(Some(&facts.time))) "." }
+            " " a href="status.json" { "JSON" }
+        }
+    }
 }
 
-fn findings(title: &str, class: &str, all: &[&Value]) -> Option<String> {
-    let item = |finding: &&Value| {
-        let mut problem = with_commands(&finding["problem"]);
+fn findings(title: &str, class: &str, all: &[&Finding]) -> Html {
+    let capitalised = |finding: &Finding| {
+        let mut problem = finding.problem.clone();
         if let Some(first) = problem.get_mut(..1) {
             first.make_ascii_uppercase();
         }
-        format!("<li><strong>{problem}</strong>: {}.</li>\n", with_commands(&finding["remedy"]))
+        with_commands(&problem)
     };
-    let items: String = all.iter().map(item).collect();
-    (!all.is_empty()).then(|| format!("<h2>{title}</h2>\n<ul class=\"box {class}\">\n{items}</ul>\n"))
-}
-
-fn not_checked(gaps: &[Value]) -> String {
-    let row = |gap: &Value| [text(&gap["what"]), with_commands(&gap["why"])];
-    if gaps.is_empty() {
-        String::new()
-    } else {
-        table("Not checked", ["What", "Why"], gaps.iter().map(row).collect(), "")
+    html! {
+        h2 { (title) }
+        ul class={ "box " (class) } {
+            @for finding in all {
+                li { strong { (capitalised(finding)) } ": " (with_commands(&finding.remedy.text())) "." }
+            }
+        }
     }
 }
 
-fn nodes(facts: &Value) -> String {
-    let row = |node: &Value| {
-        let [id, addr, role, member, last, lag, checkpoint, version] =
-            ["id", "addr", "role", "member", "last_log", "lag", "checkpoint", "version"].map(|key| text(&node[key]));
-        let role = match (node["ready"] == true, node["reachable"] == true) {
-            (true, _) if node["id"] == facts["leader"] => format!("<strong class=good>{role}</strong>"),
-            (true, _) => role,
-            (false, true) => format!("<strong class=bad>{role}, not ready</strong>"),
-            (false, false) => format!("<strong class=bad>{role}</strong>"),
+fn not_checked(gaps: &[NotChecked]) -> Html {
+    let rows = gaps.iter().map(|gap| [text(&gap.what), with_commands(&gap.why)]);
+    table("Not checked", ["What", "Why"], rows.collect(), "")
+}
+
+fn node_table(views: &[NodeView]) -> Html {
+    let leader = nodes::leader_of(views);
+    let row = |view: &NodeView| {
+        let node = view.status.as_ref().ok();
+        let id = node.map(|node| node.id).or_else(|| nodes::id_of(&view.addr, views));
+        let role = match node {
+            None => bad("unreachable"),
+            Some(node) if !node.ready => bad(&format!("{}, not ready", node.role)),
+            Some(node) if id == leader.map(|leader| leader.id) => html! { strong.good { (text(&node.role)) } },
+            Some(node) => text(&node.role),
         };
-        [id, addr, role, member, last, lag, checkpoint, size(&node["log_bytes"]), size(&node["free_bytes"]), version]
+        [
+            number(id),
+            text(node.map_or(&view.addr, |node| &node.addr)),
+            role,
+            text(nodes::membership(id, leader).unwrap_or_default()),
+            number(node.map(|node| node.last_log)),
+            number(node.and_then(|node| nodes::lag(node, leader))),
+            number(node.map(|node| node.checkpoint)),
+            size(node.map(|node| node.log_bytes)),
+            size(node.map(|node| node.free_bytes)),
+            text(node.map_or("", |node| &node.version)),
+        ]
     };
     let heads =
         ["Node", "Address", "Role", "Member", "#Last entry", "#Lag", "#Checkpoint", "#Log", "#Disk free", "Version"];
-    table("Nodes", heads, items(&facts["nodes"]).iter().map(row).collect(), "None.")
+    table("Nodes", heads, views.iter().map(row).collect(), "None.")
 }
 
-fn usage(used: &Value, limit: &Value, show: fn(&Value) -> String) -> String {
-    let (Some(value), Some(max @ 1..)) = (used.as_u64(), limit.as_u64()) else { return show(used) };
-    format!("<meter value={value} max={max} high={}></meter> {} of {}", max - max / 10, show(used), show(limit))
+/// A `limit` of 0 is none.
+fn usage(used: u64, limit: u64, show: fn(u64) -> Html) -> Html {
+    if limit == 0 {
+        return show(used);
+    }
+    html! { meter value=(used) max=(limit) high=(limit - limit / 10) {} " " (show(used)) " of " (show(limit)) }
 }
 
-fn volumes(facts: &Value) -> String {
-    let row = |volume: &Value| {
-        let count = |kind: &str| items(&volume["sessions"]).iter().filter(|session| session["kind"] == kind).count();
+fn volumes(facts: &Facts) -> Html {
+    let row = |Volume { status, sessions }: &Volume| {
+        let count = |kind| number(sessions.iter().filter(|client| client.info.kind == kind).count() as u64);
         [
-            text(&volume["name"]),
-            text(&volume["storage"]["kind"]),
-            usage(&volume["used_bytes"], &volume["capacity_bytes"], size),
-            usage(&volume["used_inodes"], &volume["inodes_max"], text),
-            count("mount").to_string(),
-            count("gateway").to_string(),
-            encryption(volume).to_owned(),
+            text(&status.settings.name),
+            text(&status.settings.storage.kind),
+            usage(status.used_bytes, status.settings.capacity_bytes, size),
+            usage(status.used_inodes, status.settings.inodes_max, number),
+            count(SessionKind::Mount),
+            count(SessionKind::Gateway),
+            text(encryption(&status.settings)),
         ]
     };
     let heads = ["Volume", "Store", "#Used", "#Files", "#Mounts", "#Gateways", "Encrypted"];
-    table(
-        "Volumes",
-        heads,
-        items(&facts["volumes"]).iter().map(row).collect(),
-        "None. <code>holdfast format</code> makes one.",
-    )
+    table("Volumes", heads, facts.volumes.iter().map(row).collect(), "None. `holdfast format` makes one.")
 }
 
-fn encryption(volume: &Value) -> &'static str {
-    match (volume["encrypted"] == true, volume["encrypted_backups"] == true) {
+fn encryption(settings: &Settings) -> &'static str {
+    match (settings.encrypted, settings.encrypted_backups) {
         (true, true) => "data and backups",
         (true, false) => "data",
         (false, true) => "backups",
@@ -202,118 +177,172 @@ fn encryption(volume: &Value) -> &'static str {
     }
 }
 
-fn upkeep(facts: &Value) -> String {
-    let row = |volume: &Value| {
-        let upkeep = &volume["upkeep"];
+fn statuses(facts: &Facts) -> impl Iterator<Item = &Status> {
+    facts.volumes.iter().map(|volume| &volume.status)
+}
+
+fn upkeep(facts: &Facts) -> Html {
+    let row = |volume: &Status| {
         // Times of RFC 3339 in UTC sort as text.
-        let is_running = upkeep["leased_until"].as_str() > facts["time"].as_str();
-        let has_faults = !items(&upkeep["probe"]["faults"]).is_empty();
+        let running = volume.upkeep.as_ref().filter(|upkeep| upkeep.leased_until.as_ref() > Some(&facts.time));
+        let probe = volume.upkeep.as_ref().and_then(|upkeep| upkeep.probe.as_ref());
+        let has_faults = probe.is_some_and(|probe| !probe.faults.is_empty());
         [
-            text(&volume["name"]),
-            time(&volume["backed_up"]),
-            time(&volume["history"]["followed_until"]),
-            time(&upkeep["probe"]["tried"]) + if has_faults { " <strong class=bad>failed</strong>" } else { "" },
-            if is_running { text(&upkeep["runner"]) } else { "<strong class=bad>nobody</strong>".to_owned() },
+            text(&volume.settings.name),
+            time(volume.backed_up.as_ref()),
+            time(volume.history.as_ref().and_then(|history| history.followed_until.as_ref())),
+            html! { (time(probe.map(|probe| &probe.tried))) @if has_faults { " " (bad("failed")) } },
+            running.and_then(|upkeep| upkeep.runner.as_deref()).map_or_else(|| bad("nobody"), text),
         ]
     };
     let heads = ["Volume", "Last full backup", "Changes backed up until", "Last probe", "Upkeep is run by"];
-    table("Backups and upkeep", heads, items(&facts["volumes"]).iter().map(row).collect(), "None.")
+    table("Backups and upkeep", heads, statuses(facts).map(row).collect(), "None.")
 }
 
-/// Most clusters have none.
-fn groups(facts: &Value) -> String {
-    let row = |volume: &Value, group: &Value| {
-        let [volume, name, reads, hits] = [&volume["name"], &group["name"], &group["reads"], &group["hits"]].map(text);
-        let members = items(&group["members"]).len().to_string();
-        [volume, name, members, size(&group["capacity_bytes"]), reads, hits, size(&group["spared_bytes"])]
+/// Most clusters have no cache groups, and then no such table.
+fn groups(facts: &Facts) -> Html {
+    let row = |volume: &Status, group: &CacheGroup| {
+        [
+            text(&volume.settings.name),
+            text(&group.name),
+            number(group.members.len() as u64),
+            size(group.capacity_bytes),
+            number(group.reads),
+            number(group.hits),
+            size(group.spared_bytes),
+        ]
     };
-    let volumes = items(&facts["volumes"]).iter();
-    let rows = volumes.flat_map(|volume| items(&volume["cache_groups"]).iter().map(move |group| row(volume, group)));
+    let rows: Vec<_> =
+        statuses(facts).flat_map(|volume| volume.cache_groups.iter().map(move |group| row(volume, group))).collect();
     let heads = ["Volume", "Group", "#Members", "#Capacity", "#Reads", "#Hits", "#Store was spared"];
-    let rows: Vec<_> = rows.collect();
-    if rows.is_empty() { String::new() } else { table("Cache groups", heads, rows, "") }
+    if rows.is_empty() { Html::default() } else { table("Cache groups", heads, rows, "") }
 }
 
-fn unsaved(facts: &Value) -> String {
-    let row = |volume: &Value, data: &Value| {
-        let state = if data["ended"] == true { "<strong class=bad>not mounted</strong>" } else { "mounted" };
-        let [session, name, operations] = [&data["session"], &volume["name"], &data["operations"]].map(text);
-        [session, name, place(data), state.to_owned(), time(&data["since"]), size(&data["staged_bytes"]), operations]
+fn unsaved(facts: &Facts) -> Html {
+    let row = |volume: &Status, data: &Unsaved| {
+        [
+            number(data.session),
+            text(&volume.settings.name),
+            place(&data.host, &data.mountpoint),
+            if data.ended { bad("not mounted") } else { text("mounted") },
+            time(data.since.as_ref()),
+            size(data.staged_bytes),
+            number(data.operations),
+        ]
     };
-    let volumes = items(&facts["volumes"]).iter();
-    let rows = volumes.flat_map(|volume| items(&volume["unsaved"]).iter().map(move |data| row(volume, data)));
+    let rows = statuses(facts).flat_map(|volume| volume.unsaved.iter().map(move |data| row(volume, data)));
     let heads = ["Session", "Volume", "Where", "State", "Since", "#Staged", "#Unsent operations"];
     table("Data that only a client has", heads, rows.collect(), "No client reports any.")
 }
 
-/// Each session with its volume.
-fn sessions(facts: &Value) -> impl Iterator<Item = (&Value, &Value)> {
-    items(&facts["volumes"]).iter().flat_map(|volume| items(&volume["sessions"]).iter().map(move |one| (volume, one)))
+/// Each client with the name of its volume.
+fn clients(facts: &Facts) -> impl Iterator<Item = (&str, &Client)> {
+    let volumes = facts.volumes.iter();
+    volumes.flat_map(|volume| volume.sessions.iter().map(|client| (volume.status.settings.name.as_str(), client)))
 }
 
-fn place(session: &Value) -> String {
-    format!("<span class=name>{}:{}</span>", text(&session["host"]), text(&session["mountpoint"]))
+fn place(host: &str, mountpoint: &str) -> Html {
+    html! { span.name { (text(host)) ":" (text(mountpoint)) } }
 }
 
-/// The number of a session's requests, and the most frequent ones in words.
-fn doing(session: &Value) -> (u64, String) {
-    let counts = session["requests"].as_object().into_iter().flatten();
-    let mut counts: Vec<_> = counts.map(|(op, count)| (count.as_u64().unwrap_or(0), op.as_str())).collect();
-    counts.sort_by_key(|(count, _)| Reverse(*count));
-    let words: Vec<_> =
-        counts.iter().take(OPS_MAX).map(|(count, op)| format!("{}&nbsp;{count}", operation(op))).collect();
-    let words = if words.is_empty() { "<span class=quiet>none</span>".to_owned() } else { words.join(", ") };
-    (counts.iter().map(|(count, _)| count).sum(), words)
+fn operation(name: &str) -> Html {
+    text(OPERATIONS.iter().find(|(known, _)| *known == name).map_or(name, |(_, words)| words))
 }
 
-fn late(facts: &Value) -> String {
-    let ms = |session: &Value, key: &str| session["delays"][key].as_u64().unwrap_or(0);
-    let mut all: Vec<_> = sessions(facts).filter(|(_, session)| session["delays"].is_object()).collect();
-    all.sort_by_key(|(_, one)| Reverse((ms(one, "recall_ms") + ms(one, "unanswered_ms"), ms(one, "silent_ms"))));
-    let rows = all.into_iter().map(|(volume, one)| {
-        let [recalls, open, silent] =
-            ["recall_ms", "unanswered_ms", "silent_ms"].map(|key| format!("{:.1} s", ms(one, key) as f64 / 1000.0));
+/// The most frequent requests of a client, with their counts.
+fn requests(client: &Client) -> Html {
+    let mut counts: Vec<_> = client.requests.iter().flatten().collect();
+    counts.sort_by_key(|(_, count)| Reverse(**count));
+    html! {
+        span.name {
+            @if counts.is_empty() { span.quiet { "none" } }
+            @for (at, (op, count)) in counts.iter().take(OPS_MAX).enumerate() {
+                @if at > 0 { ", " }
+                (operation(op)) "\u{a0}" (count)
+            }
+        }
+    }
+}
+
+fn late(facts: &Facts) -> Html {
+    let mut all: Vec<_> =
+        clients(facts).filter_map(|(volume, client)| Some((volume, &client.info, client.delays?))).collect();
+    all.sort_by_key(|(.., delays)| Reverse((delays.recall_ms + delays.unanswered_ms, delays.silent_ms)));
+    let seconds = |ms: u64| text(&format!("{:.1} s", ms as f64 / 1000.0));
+    let rows = all.into_iter().map(|(volume, info, delays)| {
         [
-            text(&one["session"]),
-            text(&volume["name"]),
-            place(one),
-            recalls,
-            text(&one["delays"]["missed_recalls"]),
-            open,
-            silent,
+            number(info.session),
+            text(volume),
+            place(&info.host, &info.mountpoint),
+            seconds(delays.recall_ms),
+            number(delays.missed_recalls),
+            seconds(delays.unanswered_ms),
+            seconds(delays.silent_ms),
         ]
     });
     let heads = ["Session", "Volume", "Where", "#Recalls took", "#Missed", "#Oldest query", "#Silent"];
     table("Slow to answer", heads, rows.collect(), "None.")
 }
 
-fn mounts(facts: &Value) -> String {
-    let mut all: Vec<_> = sessions(facts).map(|(volume, session)| (volume, session, doing(session))).collect();
-    all.sort_by_key(|(.., (count, _))| Reverse(*count));
-    let rows = all.into_iter().map(|(volume, one, (_, words))| {
-        let words = format!("<span class=name>{words}</span>");
-        let [session, kind, version, identity] = ["session", "kind", "version", "identity"].map(|key| text(&one[key]));
-        [session, text(&volume["name"]), kind, place(one), version, identity, time(&one["opened"]), words]
+fn client_table(facts: &Facts) -> Html {
+    let mut all: Vec<_> = clients(facts).collect();
+    all.sort_by_key(|(_, client)| Reverse(client.requests.iter().flat_map(|counts| counts.values()).sum::<u64>()));
+    let rows = all.into_iter().map(|(volume, client)| {
+        let info = &client.info;
+        [
+            number(info.session),
+            text(volume),
+            text(info.kind.into()),
+            place(&info.host, &info.mountpoint),
+            text(&info.version),
+            text(&info.identity),
+            time(info.opened.as_ref()),
+            requests(client),
+        ]
     });
     let heads =
         ["Session", "Volume", "Kind", "Where", "Version", "Certificate", "Since", "Requests in the last minute"];
     table("Clients", heads, rows.collect(), "None.")
 }
 
-fn slow(facts: &Value) -> String {
-    let row = |slow: &Value| {
-        let session = sessions(facts).find(|(_, session)| session["session"] == slow["session"]);
-        let answered = match slow["ago_s"].as_u64() {
-            None => "<strong class=bad>still waits</strong>".to_owned(),
-            Some(seconds @ ..120) => format!("{seconds} s ago"),
-            Some(seconds @ ..7200) => format!("{} min ago", seconds / 60),
-            Some(seconds) => format!("{} h ago", seconds / 3600),
+fn slow(facts: &Facts) -> Html {
+    let row = |slow: &Slow| {
+        let answered = match slow.ago_s {
+            None => bad("still waits"),
+            Some(seconds @ ..120) => html! { (seconds) " s ago" },
+            Some(seconds @ ..7200) => html! { (seconds / 60) " min ago" },
+            Some(seconds) => html! { (seconds / 3600) " h ago" },
         };
-        let place = session.map_or_else(|| NOTHING.to_owned(), |(_, session)| place(session));
-        let op = operation(slow["op"].as_str().unwrap_or_default());
-        [op, format!("{} ms", text(&slow["took_ms"])), answered, text(&slow["session"]), place]
+        let info = clients(facts).map(|(_, client)| &client.info).find(|info| info.session == slow.session);
+        let place = info.map_or_else(|| text(NOTHING), |info| place(&info.host, &info.mountpoint));
+        [operation(&slow.op), html! { (slow.took_ms) " ms" }, answered, number(slow.session), place]
     };
-    let (heads, none) =
-        (["Operation", "#Took", "Answered", "Session", "Where"], format!("None took {} ms or more.", SLOW.as_millis()));
-    table("Slow operations", heads, items(&facts["slow"]).iter().map(row).collect(), &none)
+    let heads = ["Operation", "#Took", "Answered", "Session", "Where"];
+    let none = format!("None took {} ms or more.", SLOW.as_millis());
+    table("Slow operations", heads, facts.slow.iter().map(row).collect(), &none)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_daemon::findings::Kind;
+
+    #[test]
+    fn no_text_becomes_markup_but_commands_are_code() {
+        let markup = "<img src=\"x\">";
+        let problem = format!("bad {markup}\n");
+        let facts = Facts {
+            findings: vec![Finding::new(Kind::LostData, Severity::DataAtRisk, problem, format!("run `{markup}`"))],
+            not_checked: vec![NotChecked::new("", markup, markup)],
+            slow: vec![Slow { session: 1, op: markup.to_owned(), took_ms: 300, ago_s: None }],
+            ..Facts::default()
+        };
+        let page = page(&facts);
+        let escaped = "&lt;img src=&quot;x&quot;&gt;";
+        assert!(!page.contains("<img") && page.matches(escaped).count() == 5, "{page}");
+        assert!(
+            page.contains(&format!("<strong>Bad {escaped}\u{fffd}</strong>: run <code>{escaped}</code>.")),
+            "{page}"
+        );
+    }
 }

@@ -1,8 +1,9 @@
-//! The cluster as a page (/) and as JSON (/status.json), on the local port of each node. The page is made of that JSON
-//! alone. Both name volumes and clients, so only callers on this machine get them.
+//! The cluster as a page (/) and as JSON (/status.json), on the local port of each node. Both are made of the same
+//! `Facts`. They name volumes and clients, so only callers on this machine get them.
 
 mod facts;
 mod html;
+mod markup;
 mod plot;
 mod space;
 
@@ -13,9 +14,11 @@ use axum::http::uri::Authority;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use facts::Facts;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use tokio::sync::Mutex;
+use tonic::codegen::StdError;
 
 /// Where nodes ask each other what their clients do.
 const ACTIVITY_PATH: &str = "/activity.json";
@@ -54,10 +57,12 @@ async fn answer(State(parts): State<Arc<Mutex<Parts>>>, caller: ConnectInfo<Sock
         let hint = "this page is for localhost only: use `ssh -L 9470:127.0.0.1:9470` or `kubectl port-forward`\n";
         return (StatusCode::FORBIDDEN, hint).into_response();
     }
-    let gathered = facts::gather(&*parts.lock().await).await;
-    let (kind, text) = match gathered {
-        Ok(facts) if request.uri().path() == "/" => ("text/html; charset=utf-8", html::page(&facts)),
-        Ok(facts) => ("application/json", format!("{facts:#}\n")),
+    let (kind, render): (_, fn(&Facts) -> String) = match request.uri().path() {
+        "/" => ("text/html; charset=utf-8", html::page),
+        _ => ("application/json", |facts| format!("{:#}\n", facts.as_json())),
+    };
+    let text = match rendered(&*parts.lock().await, render).await {
+        Ok(text) => text,
         Err(error) => {
             return (StatusCode::SERVICE_UNAVAILABLE, format!("cannot read the state: {error}\n")).into_response();
         }
@@ -65,6 +70,12 @@ async fn answer(State(parts): State<Arc<Mutex<Parts>>>, caller: ConnectInfo<Sock
     let headers =
         [(header::CONTENT_TYPE, kind), (header::CONTENT_SECURITY_POLICY, POLICY), (header::CACHE_CONTROL, "no-store")];
     (headers, text).into_response()
+}
+
+async fn rendered(parts: &Parts, render: fn(&Facts) -> String) -> Result<String, StdError> {
+    let facts = facts::gather(parts).await?;
+    // With thousands of sessions, this would hold up the clients of its thread.
+    Ok(crate::blocking::spawn(move || render(&facts)).await?)
 }
 
 #[cfg(test)]

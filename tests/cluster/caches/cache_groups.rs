@@ -97,7 +97,7 @@ fn machines_that_read_at_once_share_one_fetch_of_each_block_and_everybody_can_se
     });
     let page = format!("http://127.0.0.1:{}/", cluster.node(cluster.follower()).admin_port);
     wait_for("the page", || {
-        crate::monitoring::page::get(&page).contains(&format!("<td>{GROUP}</td><td class=number>3<")).then_some(())
+        crate::monitoring::page::get(&page).contains(&format!(r#"<td>{GROUP}</td><td class="number">3<"#)).then_some(())
     });
 
     cluster.kill(cluster.leader());

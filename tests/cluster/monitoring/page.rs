@@ -99,7 +99,7 @@ fn a_slow_operation_is_shown_in_light_and_dark() {
     let gateway = holdfast_tests::gateway::Gateway::s3(&meta, &[]);
     facts_when(&page, "no backup", |facts| facts["problems"].to_string().contains(r#"\"slow\" has no backup"#));
     let shown = wait_for("two mounts and a gateway", || {
-        Some(get(&page)).filter(|shown| shown.contains("<td class=number>2</td><td class=number>1</td>"))
+        Some(get(&page)).filter(|shown| shown.contains(r#"<td class="number">2</td><td class="number">1</td>"#))
     });
     let version = format!("<td>{}</td>", holdfast_proto::version::BUILD);
     assert_eq!(shown.split("<h2>Clients").nth(1).map(|clients| clients.matches(&version).count()), Some(3), "{shown}");
@@ -121,8 +121,8 @@ fn a_slow_operation_is_shown_in_light_and_dark() {
     // Both pictures are of one moment.
     let saved = process::scratch_dir("page").join("page.html");
     let shown = get(&page);
-    assert!(shown.contains("writeback") && !shown.contains("ahead&nbsp;") && !shown.contains("own&nbsp;"), "{shown}");
-    fs::write(&saved, shown.replace("http-equiv=refresh", "")).expect("writes");
+    assert!(shown.contains("writeback") && !shown.contains("ahead\u{a0}") && !shown.contains("own\u{a0}"), "{shown}");
+    fs::write(&saved, shown.replace(r#"http-equiv="refresh""#, "")).expect("writes");
     let [light, dark] = [true, false].map(|is_light| browse(&format!("file://{}", saved.display()), is_light));
     assert!(light.0 == dark.0 && light.0.contains("<td>lookup</td>"), "{}", light.0);
     assert!(light.1 != dark.1, "the colours do not follow the browser");

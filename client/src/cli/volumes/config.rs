@@ -13,6 +13,7 @@ use holdfast_common::error::ClientError;
 use holdfast_daemon::units;
 use holdfast_meta::MetaClient;
 use holdfast_proto::custody::BACKUP_INTERVAL_MAX_S;
+use serde_json::json;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -178,7 +179,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     if log != (None, None) {
         settings = block_on(keep_changes(config.clone(), name, log, &Terminal))?;
     }
-    let mut shown = show::settings(&settings);
+    let mut shown = json!(show::settings(&settings));
     shown["changed"] = (settings != before && stored()? != before).into();
     print_json(&shown);
     Ok(ExitCode::SUCCESS)

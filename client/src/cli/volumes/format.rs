@@ -14,6 +14,7 @@ use holdfast_common::error::ClientError;
 use holdfast_meta::url::MetaUrl;
 use holdfast_proto::limits::{BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN};
 use holdfast_proto::pb;
+use serde_json::json;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -116,7 +117,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
         Some(settings) => (false, settings),
         None => (true, block_on(create(config.clone(), &name, &options, None, &output))?),
     };
-    let settings = show::settings(&settings);
+    let settings = json!(show::settings(&settings));
     let text = format!("{settings:#}");
     output.change(is_new, settings, &text);
     super::unprotected::warn(config, &name);

@@ -28,11 +28,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
 }
 
 fn as_json(volume: &pb::VolumeStatusReply) -> serde_json::Value {
-    let mut shown = show::status_at(volume, holdfast_admin::time::now_ms());
-    if let Some(keys) = shown.as_object_mut() {
-        keys.remove("sessions");
-    }
-    shown
+    serde_json::json!(show::status(volume, Some(holdfast_admin::time::now_ms())))
 }
 
 fn as_text(volumes: &[pb::VolumeStatusReply], now: i64) -> String {

@@ -148,7 +148,7 @@ async fn list(args: List) -> Result<(), ClientError> {
     let (url, config) = args.cluster.load()?;
     let status = MetaClient::connect(config).await?.volume(url.volume()?).await?;
     match args.json {
-        true => print_json(&show::status_at(&status, time::now_ms())["replicas"]),
+        true => print_json(&show::replicas(&status, Some(time::now_ms()))),
         false => status.replicas.into_iter().for_each(|replica| print_line(&as_text(replica, time::now()))),
     }
     Ok(())

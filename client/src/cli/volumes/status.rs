@@ -5,6 +5,7 @@ use holdfast_admin::import::access::with_credentials;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::access_key;
 use holdfast_meta::MetaClient;
+use serde_json::json;
 use std::process::ExitCode;
 
 #[derive(Debug, clap::Args)]
@@ -23,14 +24,16 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let name = url.volume()?;
     block_on(async {
         let status = MetaClient::connect(config.clone()).await?.volume(name).await?;
-        let mut shown = show::status_at(&status, holdfast_admin::time::now_ms());
+        let mut shown = show::status(&status, Some(holdfast_admin::time::now_ms()));
         // A client with a grant for one directory does not get them.
         let told = with_credentials(&config, &status).await.unwrap_or_default();
-        for (at, source) in status.sources.iter().enumerate() {
+        for (shown, source) in shown.sources.iter_mut().zip(&status.sources) {
             let own = told.iter().find(|told| told.source.as_ref().is_some_and(|told| told.id == source.id));
-            shown["sources"][at]["access_key"] = own.and_then(|own| access_key::id(own.credentials.as_ref()?)).into();
+            shown["access_key"] = own.and_then(|own| access_key::id(own.credentials.as_ref()?)).into();
         }
-        print_json(&shown);
+        let mut object = json!(shown);
+        object["sessions"] = json!(show::sessions(&status));
+        print_json(&object);
         Ok(ExitCode::SUCCESS)
     })
 }

@@ -57,13 +57,14 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
 
 fn as_json(usage: &Usage) -> Value {
     let report = &usage.report;
-    let mut object = show::usage(report);
-    for (at, user) in report.users.iter().enumerate() {
-        object["users"][at]["user"] = user_name(user.id as u32).into();
+    let mut shown = show::usage(report);
+    for user in &mut shown.users {
+        user.whose["user"] = user_name(user.id as u32).into();
     }
-    for (at, group) in report.groups.iter().enumerate() {
-        object["groups"][at]["group"] = group_name(group.id as u32).into();
+    for group in &mut shown.groups {
+        group.whose["group"] = group_name(group.id as u32).into();
     }
+    let mut object = json!(shown);
     object["inline_bytes"] = usage.inline_bytes.into();
     object["imported_bytes"] = usage.imported_bytes.into();
     let bucket = |bucket: BucketSize| {
