@@ -1,5 +1,6 @@
 //! Pure: completes the XML of S3 errors. SDKs show the `Message` to users, and that of s3s does not say what to do.
 
+use quick_xml::events::Event;
 use s3s::xml::Serializer;
 use s3s::{S3Error, S3ErrorCode};
 
@@ -54,12 +55,48 @@ fn is_bare(code: &str, xml: &[u8]) -> bool {
     response.and_then(|response| response.body().bytes()).is_some_and(|bare| bare == xml)
 }
 
+/// The parts of an error document. The positions are offsets in its bytes.
+struct Outline<'a> {
+    code: &'a str,
+    /// Behind the end tag of `Code`.
+    code_end: usize,
+    /// In front of the end tag of `Error`.
+    content_end: usize,
+}
+
+/// None: the text is no whole `Error` with a `Code`.
+fn outline(xml: &str) -> Option<Outline<'_>> {
+    let mut reader = quick_xml::Reader::from_str(xml);
+    loop {
+        match reader.read_event().ok()? {
+            Event::Decl(_) | Event::Text(_) => {}
+            Event::Start(tag) if tag.name().into_inner() == "Error" => break,
+            _ => return None,
+        }
+    }
+    let mut code = None;
+    loop {
+        let position = reader.buffer_position() as usize;
+        match reader.read_event().ok()? {
+            Event::Start(tag) => {
+                let inside = reader.read_to_end(tag.name()).ok()?;
+                if tag.name().into_inner() == "Code" {
+                    let text = xml.get(inside.start as usize..inside.end as usize)?;
+                    code = Some((text, reader.buffer_position() as usize));
+                }
+            }
+            Event::End(_) => return code.map(|(code, code_end)| Outline { code, code_end, content_end: position }),
+            Event::Eof => return None,
+            _ => {}
+        }
+    }
+}
+
 /// Adds the missing elements to an error that s3s has serialised. Returns None for any other body.
 pub(crate) fn completed(xml: &[u8], resource: &str, request_id: &str) -> Option<Vec<u8>> {
-    let open = std::str::from_utf8(xml).ok()?.strip_suffix("</Error>")?;
-    let (code, behind_code) = open.split_once("<Code>")?.1.split_once("</Code>")?;
-    let needs_message = behind_code.is_empty() || (default_message(code) != code && is_bare(code, xml));
-    let mut whole = Vec::from(if needs_message { open.strip_suffix(behind_code)? } else { open });
+    let Outline { code, code_end, content_end } = outline(std::str::from_utf8(xml).ok()?)?;
+    let needs_message = code_end == content_end || (default_message(code) != code && is_bare(code, xml));
+    let mut whole = xml.get(..if needs_message { code_end } else { content_end })?.to_vec();
     let mut writer = Serializer::new(&mut whole);
     if needs_message {
         writer.content("Message", default_message(code)).ok()?;
@@ -74,6 +111,34 @@ pub(crate) fn completed(xml: &[u8], resource: &str, request_id: &str) -> Option<
 mod tests {
     use super::*;
     use s3s::s3_error;
+
+    fn completed_text(xml: &[u8]) -> Option<String> {
+        completed(xml, "/a&b", "7").map(|xml| String::from_utf8(xml).expect("text"))
+    }
+
+    #[test]
+    fn an_error_gets_the_elements_that_it_lacks() {
+        let added = "<Resource>/a&amp;b</Resource><RequestId>7</RequestId></Error>";
+        let of = |error: S3Error| completed_text(&error.to_http_response().ok()?.body().bytes()?);
+        let bare = of(s3_error!(NoSuchKey)).expect("an error");
+        assert!(bare.ends_with(&format!("<Code>NoSuchKey</Code><Message>the key does not exist</Message>{added}")));
+        let told = of(s3_error!(NoSuchKey, "<Code>")).expect("an error");
+        assert!(told.ends_with(&format!("<Code>NoSuchKey</Code><Message>&lt;Code&gt;</Message>{added}")), "{told}");
+        let code_only = completed_text(b"<Error><Code>Odd</Code></Error>");
+        assert_eq!(code_only, Some(format!("<Error><Code>Odd</Code><Message>Odd</Message>{added}")));
+    }
+
+    #[test]
+    fn other_bodies_stay_as_they_are() {
+        let others = [
+            "",
+            "denied",
+            "<Error></Error>",
+            "<Error><Code>A</Code>",
+            "<Result><Error><Code>A</Code></Error></Result>",
+        ];
+        assert_eq!(others.map(|body| completed_text(body.as_bytes())), [const { None }; 5]);
+    }
 
     #[test]
     fn only_the_message_that_s3s_gives_to_a_code_is_replaced() {

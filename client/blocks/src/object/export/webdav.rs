@@ -187,8 +187,8 @@ impl Webdav {
         if status != StatusCode::MULTI_STATUS {
             return Ok(status.is_success());
         }
-        let body = String::from_utf8_lossy(&body);
-        match body.rsplit_once("HTTP/1.1 ").and_then(|(_, rest)| rest.get(..3)?.parse().ok()) {
+        let status_line = value_in(&body, "status");
+        match status_line.split_whitespace().nth(1).and_then(|code| code.parse().ok()) {
             // Apache answers 500 if it may not write its database of properties.
             Some(inner) if inner != 500 && classify::may_pass(inner) => {
                 Err(ObjectError::new(Cause::Transient, format!("the server answers {inner} for a property")))
@@ -217,6 +217,11 @@ impl Webdav {
 fn xml(request: RequestBuilder, element: &str, inside: &str) -> RequestBuilder {
     let body = format!(r#"<?xml version="1.0" encoding="utf-8"?><D:{element} xmlns:D="DAV:">{inside}</D:{element}>"#);
     request.header(CONTENT_TYPE, "application/xml").body(body)
+}
+
+/// The text of the first element with this name in a reply. Empty if there is none.
+fn value_in(reply: &[u8], element: &str) -> String {
+    http::xml::parse(&String::from_utf8_lossy(reply)).top.value(element).unwrap_or_default().to_owned()
 }
 
 /// The content as the body of this task's request. While the volume is slow, the server is not blamed for it.
@@ -265,7 +270,7 @@ impl Target for Webdav {
             return Ok(None);
         }
         let body = self.body(reply, REPLY_BYTES_MAX).await?;
-        Ok(Some(inspected(&self.seal, key, size, &state, &String::from_utf8_lossy(&body))))
+        Ok(Some(inspected(&self.seal, key, size, &state, &value_in(&body, "mark"))))
     }
 
     async fn put(&self, key: &str, content: Arc<dyn Content>, mark: Mark) -> Result<(), ObjectError> {
