@@ -1,7 +1,7 @@
 //! Pure: what the progress of a replica means, for nodes and commands alike. Times are those of the cluster's clock.
 
 use crate::limits::BACKUP_KEEPS_OBJECTS_S;
-use crate::pb::{LogPosition, Replica, ReplicaProgress, TimeSpec};
+use crate::pb::{LogPosition, Replica, ReplicaProgress, TimeSpec, VolumeSettings};
 
 /// Of one volume.
 pub const REPLICAS_MAX: usize = 8;
@@ -50,6 +50,14 @@ pub fn problem(replica: &Replica, now: i64) -> Option<&'static str> {
 pub fn complaint(replica: &Replica, now: i64) -> Option<String> {
     let what = problem(replica, now)?;
     Some(format!("replica {} {what}: see `holdfast replica list`, and the log of its copier", replica.name))
+}
+
+/// The name of the replica whose bucket a restore has made the volume's primary one. None once the volume has another
+/// replica, or the operator has given this one up.
+pub fn promoted(volume: &VolumeSettings) -> Option<&str> {
+    let primary = &volume.storage.as_ref()?.url;
+    let mut dropped = volume.restored.as_ref()?.dropped_replicas.iter();
+    dropped.find(|(_, url)| *url == primary).map(|(name, _)| name.as_str())
 }
 
 #[cfg(test)]

@@ -53,6 +53,7 @@ kinds! {
     CheckOverdue = "check-overdue",
     ReplicaBehind = "replica-behind",
     ReplicaDropped = "replica-dropped",
+    ReplicaPromoted = "replica-promoted",
     SnapshotsDropped = "snapshots-dropped",
     SnapshotsStopped = "snapshots-stopped",
     MuchRemovedData = "much-removed-data",

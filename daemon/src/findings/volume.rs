@@ -82,7 +82,9 @@ pub(super) fn precautions(volume: &VolumeStatusReply, now: i64) -> Vec<Finding> 
     let mut advise = |kind, problem: &str, remedy: Remedy| {
         found.push(Finding::new(kind, Advice, format!("volume {name:?} {problem}"), remedy).about(&name));
     };
-    if storage.is_some_and(|storage| storage.kind == "file") && volume.replicas.is_empty() {
+    let is_on_one_disk = storage.is_some_and(|storage| storage.kind == "file") && volume.replicas.is_empty();
+    // A promoted replica has a finding of its own, which says the same.
+    if is_on_one_disk && promoted_replica(volume).is_none() {
         let remedy = "add a replica (docs/operate/second-region.md)";
         let problem = "has only one copy, so a failure of its bucket's disk would destroy its files and backups";
         advise(Kind::OneCopy, problem, remedy.into());
@@ -264,10 +266,28 @@ fn about_replica(name: &str, replica: &pb::Replica, severity: Severity, what: &s
     Finding::new(Kind::ReplicaBehind, severity, problem, remedy).about(format!("{name}/{}", replica.name))
 }
 
+fn promoted_replica(volume: &VolumeStatusReply) -> Option<&str> {
+    replicas::promoted(volume.settings.as_ref()?)
+}
+
+fn of_promoted_replica(name: &str, replica: &str) -> Finding {
+    let problem = format!(
+        "volume {name:?} has only one copy of its data, since a restore made replica {replica} its primary bucket"
+    );
+    let remedy = format!(
+        "add a replica in another bucket with `holdfast replica add {name} NAME --bucket URL`, or accept one copy with \
+         `holdfast replica remove {name} {replica}`"
+    );
+    Finding::new(Kind::ReplicaPromoted, DataAtRisk, problem, remedy).about(name)
+}
+
 fn of_dropped_replicas(volume: &VolumeStatusReply) -> impl Iterator<Item = Finding> {
     let name = name_of(volume);
     let restored = volume.settings.iter().filter_map(|settings| settings.restored.as_ref());
     restored.flat_map(|restored| &restored.dropped_replicas).map(move |(replica, url)| {
+        if promoted_replica(volume) == Some(replica.as_str()) {
+            return of_promoted_replica(name, replica);
+        }
         let problem = format!("volume {name:?} has no replica {replica} since its restore (it was in {url})");
         let remedy = format!(
             "add it with `holdfast replica add {name} {replica} --bucket URL`, or give it up with `holdfast replica \

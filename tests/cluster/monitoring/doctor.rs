@@ -204,12 +204,38 @@ fn doctor_finds_the_replicas_and_the_snapshots_that_a_restore_has_dropped() {
     scene.mounts.clear();
     let script = r#"
         soon holdfast destroy --keep-objects --confirm vol; holdfast restore --bucket $BUCKET --yes; holdfast backup
-        finds snapshots-dropped; finds replica-dropped; grep -q 'no replica far since' report
+        lacks replica-promoted; finds snapshots-dropped; finds replica-dropped; grep -q 'no replica far since' report
         holdfast replica remove gone; finds replica-dropped
         holdfast replica add other --bucket $PWD/far; lacks replica-dropped"#;
     sh(&scene, script);
     scene.mount("");
     sh(&scene, "sleep 1; holdfast snapshot $A --label auto --keep 2; lacks snapshots-dropped");
+}
+
+/// Loses the primary bucket, and restores the volume from the replica `far`.
+const RESTORE_FROM_REPLICA: &str = r#"
+    restore() { soon holdfast destroy --keep-objects --confirm vol; holdfast restore --bucket $1 --yes 2>restored; }
+    holdfast replica add far --bucket $PWD/far; holdfast backup --replica far; lacks replica-promoted
+    rm -r $BUCKET/*; restore $PWD/far; holdfast backup
+"#;
+
+#[test]
+fn doctor_warns_of_the_only_copy_after_a_restore_from_a_replica_until_there_is_another() {
+    let script = r#"
+        fails 1 holdfast doctor; says 'has only one copy of its data'; says 'holdfast replica add vol NAME'
+        finds replica-promoted; lacks replica-dropped; lacks one-copy
+        grep -q 'replica far is now the only copy' restored
+        mv far moved; restore $PWD/moved; finds replica-promoted; lacks replica-dropped
+        holdfast replica add other --bucket $PWD/other; lacks replica-promoted; lacks replica-dropped"#;
+    sh(&Scene::start(""), &format!("{RESTORE_FROM_REPLICA}{script}"));
+}
+
+#[test]
+fn an_operator_may_accept_the_only_copy_after_a_restore_from_a_replica() {
+    let script = r#"
+        finds replica-promoted; works holdfast replica remove far; says 'so keep its data'
+        lacks replica-promoted; works holdfast doctor"#;
+    sh(&Scene::start(""), &format!("{RESTORE_FROM_REPLICA}{script}"));
 }
 
 #[test]

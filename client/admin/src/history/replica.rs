@@ -216,6 +216,9 @@ pub async fn remove(config: MetaConfig, volume: &str, name: &str) -> Result<Opti
         },
     };
     set(&meta, pb::Replica { storage: None, readers: None, ..old.clone() }, old.id).await?;
+    if holdfast_proto::replicas::promoted(&volume) == Some(name) {
+        return Ok(Some(format!("the bucket of replica {name} is the volume's primary one now, so keep its data")));
+    }
     Ok(Some(remains(&volume, old)))
 }
 

@@ -97,9 +97,13 @@ pub async fn run(
     owner::record(&meta, new_name, operator).await;
     crate::volume::keys::note_after_restore(&from.settings, new_name).iter().for_each(|note| operator.remark(note));
     notes.iter().for_each(|note| operator.tell(note));
+    let promoted = holdfast_proto::replicas::promoted(&from.settings);
     for replica in saved.iter().flat_map(|saved| &saved.replicas).filter(|_| request.beside.is_none()) {
         let (name, url) = (&replica.name, replica.storage.clone().unwrap_or_default().url);
-        operator.remark(&format!("warning: replica {name} in {url} is left out: `holdfast replica add` takes it over"));
+        operator.remark(&match promoted == Some(name.as_str()) {
+            true => format!("warning: replica {name} is now the only copy: add another with `holdfast replica add`"),
+            false => format!("warning: replica {name} in {url} is left out: `holdfast replica add` takes it over"),
+        });
     }
     let state = time::show(from.choice.time);
     if from.access.enforced
@@ -228,7 +232,7 @@ async fn find<'a>(
     let (mut settings, earlier) = settings::merged(&choice.backup, storage, last);
     settings.derived_key = keys.derived;
     let replaced = saved.as_ref().filter(|_| request.beside.is_none());
-    settings.restored = replaced.map(|saved| settings::restored(saved, time::now()));
+    settings.restored = replaced.map(|saved| settings::restored(saved, &settings, time::now()));
     if request.beside.is_some() {
         // They would remove the snapshots that the copy may have been made for.
         settings.snapshot_schedules.clear();

@@ -23,11 +23,15 @@ pub(crate) fn merged(backup: &Backup, given: pb::Storage, last: pb::VolumeSettin
 }
 
 /// The record of a restore in the place of a lost volume. It drops all replicas, because no backup has their keys.
-pub fn restored(saved: &pb::BackupSettings, time: i64) -> Box<pb::Restored> {
+/// If the backup is in one of them, that replica gets the URL of the `new` settings, which may be spelled differently.
+pub fn restored(saved: &pb::BackupSettings, new: &pb::VolumeSettings, time: i64) -> Box<pb::Restored> {
     let earlier = saved.volume.as_ref().and_then(|volume| volume.restored.as_ref());
     let mut dropped_replicas = earlier.map(|restored| restored.dropped_replicas.clone()).unwrap_or_default();
     for replica in &saved.replicas {
         dropped_replicas.insert(replica.name.clone(), replica.storage.clone().unwrap_or_default().url);
+    }
+    if let (Some(old), Some(new)) = (saved.volume.as_ref().and_then(|volume| volume.storage.as_ref()), &new.storage) {
+        dropped_replicas.values_mut().filter(|url| **url == old.url).for_each(|url| url.clone_from(&new.url));
     }
     Box::new(pb::Restored { time, dropped_replicas })
 }

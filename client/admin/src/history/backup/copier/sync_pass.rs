@@ -240,11 +240,12 @@ impl<'a> SyncPass<'a> {
         Ok(self.backups.store.put(&key, Bytes::from_static(b"Blocks of this state were not uploaded.\n")).await?)
     }
 
-    /// A restore from the replica needs the options of that store, and not those of the primary bucket.
+    /// A restore from the replica needs the options of that store, and not those of the primary bucket. The replica
+    /// stays in the list of replicas: by the same URL in both places, a restore knows that it takes a replica's bucket.
     pub(crate) fn adapt_settings(&self, frame: &mut pb::DumpFrame) {
         let Some(pb::BackupSettings { volume: Some(volume), replicas, .. }) = &mut frame.settings else { return };
-        let Some(own) = replicas.extract_if(.., |replica| replica.id == self.replica.id).next() else { return };
-        let primary = std::mem::replace(volume, settings_in(volume, &own)).storage.unwrap_or_default();
+        let Some(own) = replicas.iter().find(|replica| replica.id == self.replica.id) else { return };
+        let primary = std::mem::replace(volume, settings_in(volume, own)).storage.unwrap_or_default();
         let rates = primary.options.into_iter().filter(|(name, _)| name == limits::UPLOAD || name == limits::DOWNLOAD);
         volume.storage.get_or_insert_default().options.extend(rates);
     }
