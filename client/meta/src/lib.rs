@@ -14,7 +14,6 @@ pub mod config;
 pub mod connection;
 mod context;
 pub mod cork;
-pub mod leader;
 pub mod leases;
 mod meta;
 pub mod outcome;

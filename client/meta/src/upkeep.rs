@@ -2,7 +2,7 @@
 //! is busy with another such call.
 
 use crate::config::MetaConfig;
-use crate::leader::Leader;
+use crate::admin::Leader;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::task;

@@ -10,6 +10,8 @@ use holdfast_proto::{FsErrno, Op, pb};
 use holdfast_vfs::NameInDir;
 use rustix::fs::RenameFlags;
 
+pub use super::tree::unless;
+
 /// A name in a directory.
 pub type Place<'a> = (u64, &'a str);
 
@@ -19,14 +21,6 @@ pub fn wire(name: &str) -> Bytes {
 
 fn at((parent, name): Place<'_>) -> NameInDir {
     NameInDir { parent: Ino::new(parent), name: wire(name) }
-}
-
-/// None for this refusal.
-pub fn unless<T>(errno: FsErrno, result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
-    match result {
-        Err(ClientError::Refused(refusal)) if refusal == errno => Ok(None),
-        result => result.map(Some),
-    }
 }
 
 pub async fn change<O: Op>(tree: &Tree, op: O) -> Result<(), ClientError> {

@@ -1,6 +1,5 @@
 //! Directories of a volume for commands that have no mount: find, make and remove them, and set their quotas.
 
-use super::dirs::unless;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_blocks::codec::key::KeyFile;
@@ -35,6 +34,14 @@ pub struct Tree {
     pub meta: Arc<MetaClient>,
     pub settings: pb::VolumeSettings,
     pub volume: Volume,
+}
+
+/// None for this refusal.
+pub fn unless<T>(errno: FsErrno, result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match result {
+        Err(ClientError::Refused(refusal)) if refusal == errno => Ok(None),
+        result => result.map(Some),
+    }
 }
 
 impl Tree {

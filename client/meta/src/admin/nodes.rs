@@ -1,8 +1,7 @@
-//! Admin calls to single nodes, as plain unary gRPC.
+//! Calls to single nodes: their status, from which the leader is known, checkpoints, and the transfer of leadership.
 
 use crate::config::MetaConfig;
 use crate::connection::known::Known;
-use crate::leader::call_leader;
 use crate::renewal;
 use crate::transport::channel::{self, AttachError, TLS_FAILS, describe, refused};
 use futures::future::join_all;
@@ -13,12 +12,10 @@ use holdfast_daemon::net::timeout::{self, Elapsed};
 use holdfast_daemon::nodes::{MEMBER_HEADER, id_of};
 use holdfast_proto::pb;
 use holdfast_proto::pb::admin_client::AdminClient;
-use holdfast_proto::pb::top_client::TopClient;
-use holdfast_proto::pb::trust_client::TrustClient;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tonic::transport::Channel;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// For the first lookup of a name. The resolver of glibc waits 5 s for a dead name server before it asks the next.
@@ -208,7 +205,7 @@ async fn status_after_election(config: &MetaConfig) -> Vec<NodeView> {
     }
 }
 
-pub(crate) fn leading_view(views: &[NodeView]) -> Result<&NodeView, ClientError> {
+pub(super) fn leading_view(views: &[NodeView]) -> Result<&NodeView, ClientError> {
     let leads = |view: &&NodeView| {
         leader_of(views).is_some_and(|leader| view.status.as_ref().is_ok_and(|status| status.id == leader.id))
     };
@@ -226,95 +223,11 @@ pub fn refusal_of_user(views: &[NodeView]) -> Option<String> {
     })
 }
 
-/// Changes that only administrators may make. Repeating one is harmless.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Change {
-    AddNode {
-        id: u64,
-        addr: String,
-    },
-    RemoveNode {
-        id: u64,
-    },
-    /// End a session.
-    Evict {
-        session: u64,
-    },
-    Grant(pb::Grant),
-    /// Without a volume: all grants of the client.
-    Revoke {
-        client: String,
-        volume: Option<String>,
-    },
-    /// Whether grants are enforced.
-    Enforce(bool),
-}
-
-/// Asks the leader for a change. Retries while there is no leader. The leader's status shows the progress of a change
-/// of the members.
-///
-/// # Errors
-/// Failed, if the leader refuses; Unavailable, if no leader answers.
-pub async fn change(config: &MetaConfig, change: Change) -> Result<(), ClientError> {
-    let ask = async |mut admin: Admin| match change.clone() {
-        Change::AddNode { id, addr } => admin.add_node(pb::AddNodeRequest { id, addr }).await.map(drop),
-        Change::RemoveNode { id } => admin.remove_node(pb::RemoveNodeRequest { id }).await.map(drop),
-        Change::Evict { session } => admin.evict(pb::EvictRequest { session }).await.map(drop),
-        Change::Grant(grant) => admin.grant_access(pb::GrantAccessOp { grant: Some(grant) }).await.map(drop),
-        Change::Revoke { client, volume } => admin.revoke_access(pb::RevokeAccessOp { client, volume }).await.map(drop),
-        Change::Enforce(enforced) => admin.enforce_access(pb::EnforceAccessOp { enforced }).await.map(drop),
-    };
-    ask_leader(config, async |admin| ask(admin).await.map(Response::new)).await
-}
-
-/// Refuses a caller that is no administrator, before a command does anything else.
-///
-/// # Errors
-/// Failed, if it is none; Unavailable, if no leader answers.
-pub async fn check_admin(config: &MetaConfig) -> Result<(), ClientError> {
-    ask_leader(config, async |mut admin| admin.list_access(pb::ListAccessRequest {}).await).await.map(drop)
-}
-
-/// Asks the leader. Retries while there is none.
-///
-/// # Errors
-/// Failed, if the leader refuses; Unavailable, if no leader answers.
-pub async fn ask_leader<T>(
-    config: &MetaConfig,
-    ask: impl AsyncFn(Admin) -> Result<Response<T>, Status>,
-) -> Result<T, ClientError> {
-    call_leader(config, async |channel| ask(AdminClient::new(channel)).await).await
-}
-
-/// The leader's list of its clients.
-///
-/// # Errors
-/// As `ask_leader`.
-pub async fn top(config: &MetaConfig, request: pb::TopRequest) -> Result<pb::TopReply, ClientError> {
-    call_leader(config, async |channel| TopClient::new(channel).top(request.clone()).await).await
-}
-
-/// The certificates of the leader's clients, and the revoked ones.
-///
-/// # Errors
-/// As `ask_leader`.
-pub async fn certificates(config: &MetaConfig) -> Result<pb::ListCertificatesReply, ClientError> {
-    let request = pb::ListCertificatesRequest {};
-    call_leader(config, async |channel| TrustClient::new(channel).list_certificates(request).await).await
-}
-
-/// # Errors
-/// As `ask_leader`.
-pub async fn revoke_key(config: &MetaConfig, revocation: pb::Revocation, undo: bool) -> Result<(), ClientError> {
-    let op = pb::RevokeKeyOp { revocation: Some(revocation), undo, ..Default::default() };
-    call_leader(config, async |channel| TrustClient::new(channel).revoke_key(op.clone()).await).await.map(drop)
-}
-
-pub(crate) fn fails_tls_everywhere(views: &[NodeView]) -> bool {
+pub(super) fn fails_tls_everywhere(views: &[NodeView]) -> bool {
     views.iter().all(|view| matches!(view.status, Err(NodeError::Tls(_))))
 }
 
-pub(crate) fn time_for_slow_disks(views: &[NodeView]) -> Duration {
+pub(super) fn time_for_slow_disks(views: &[NodeView]) -> Duration {
     let reports = views.iter().filter_map(|view| Some(view.status.as_ref().ok()?.quorum_sync_ms));
     holdfast_daemon::nodes::time_for_syncs(reports.max().unwrap_or(0))
 }

@@ -1,7 +1,7 @@
 //! Plain gRPC calls to the leader, of any service. They are repeated while the leader changes or is busy, so each must
 //! be harmless to repeat.
 
-use crate::admin::{NodeView, cluster_status, fails_tls_everywhere, leading_view, time_for_slow_disks};
+use super::nodes::{NodeView, cluster_status, fails_tls_everywhere, leading_view, time_for_slow_disks};
 use crate::config::MetaConfig;
 use crate::renewal;
 use crate::transport::channel::{describe, patience_with_tls};
