@@ -236,7 +236,7 @@ fn spawn_drivers(wire: &Wire, writeback: Option<Arc<Writeback>>) {
     task::spawn(drive(wire.link.clone()));
     if let Some(writeback) = writeback {
         task::spawn(writeback.clone().watch());
-        task::spawn(writeback.run(wire.clone()));
+        task::spawn(writeback.run(Arc::new(wire.clone())));
     }
 }
 

@@ -35,7 +35,7 @@ pub type Waiter = oneshot::Sender<Outcome>;
 
 /// Who has decided a request.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum AnsweredBy<T = Answered> {
+pub enum AnsweredBy<T = Answered> {
     Cluster(T),
     /// The encoded reply, or a refusal. It has no log index and no lease.
     Writeback(Result<Bytes, FsErrno>),

@@ -1,6 +1,6 @@
 //! The requests of a client and its session, as state under one lock (`core`). Nothing here waits or uses the network.
 
-pub(crate) mod answers;
+pub mod answers;
 pub mod clock;
 pub(crate) mod core;
 pub mod flight;

@@ -14,11 +14,11 @@ mod proof;
 pub mod queue;
 mod room;
 mod send;
+mod upstream;
 mod worth;
 #[cfg(test)]
 mod writeback_test;
 
-use crate::connection::wire::Wire;
 use crate::outcome::{Answered, AnsweredBy, Limits, Outcome};
 use crate::requests::core::OwnedDirs;
 use crate::{Answer, MutationContext, Reply};
@@ -40,6 +40,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, mpsc};
+pub use upstream::Upstream;
 
 /// The leader may take the directories away after OWNER_ANSWER_MS. Clocks may run at different rates.
 pub const TRUST: Duration = Duration::from_millis(OWNER_ANSWER_MS * 9 / 10);
@@ -171,9 +172,9 @@ impl Writeback {
     }
 
     /// Does an operation, ahead of the cluster where it can.
-    pub(crate) async fn mutate(
+    pub async fn mutate(
         &self,
-        wire: &Wire,
+        wire: &dyn Upstream,
         cx: MutationContext<'_>,
         creds: &pb::Creds,
         op: mutation::Op,
@@ -202,9 +203,15 @@ impl Writeback {
     }
 
     /// None: first prove that this client is still an owner.
-    fn attempt(&self, wire: &Wire, cx: MutationContext<'_>, creds: &pb::Creds, op: &mutation::Op) -> Option<Tried> {
+    fn attempt(
+        &self,
+        wire: &dyn Upstream,
+        cx: MutationContext<'_>,
+        creds: &pb::Creds,
+        op: &mutation::Op,
+    ) -> Option<Tried> {
         let now = Instant::now();
-        let time = wire.link.core.lock().clock.at(now);
+        let time = wire.time_at(now);
         let mut state = self.state.lock();
         if !state.is_sure(now) {
             if places(op).iter().any(|(ino, _)| state.engine.knows(*ino)) {
@@ -240,7 +247,7 @@ impl Writeback {
     /// Reads of files that this client decides about are noted here, and others by the cluster.
     async fn touch_atimes(
         &self,
-        wire: &Wire,
+        wire: &dyn Upstream,
         cx: MutationContext<'_>,
         creds: &pb::Creds,
         op: pb::TouchAtimesOp,
@@ -259,7 +266,7 @@ impl Writeback {
     /// Sends an operation to the cluster, after everything that was done before.
     async fn ask_cluster(
         &self,
-        wire: &Wire,
+        wire: &dyn Upstream,
         cx: MutationContext<'_>,
         creds: &pb::Creds,
         op: mutation::Op,
@@ -286,7 +293,7 @@ impl Writeback {
     }
 
     /// The directories behind the names that an operation moves or removes. Their records change with it.
-    async fn directories_behind(&self, wire: &Wire, op: &mutation::Op, limits: Limits) -> Vec<u64> {
+    async fn directories_behind(&self, wire: &dyn Upstream, op: &mutation::Op, limits: Limits) -> Vec<u64> {
         let mut found = Vec::new();
         if !matches!(op, mutation::Op::Rename(_) | mutation::Op::Rmdir(_)) {
             return found;
@@ -296,10 +303,7 @@ impl Writeback {
             let known = match self.ask(&super::own_creds(), &ask) {
                 Asked::Known(reply) => reply.ok(),
                 Asked::Flush | Asked::Ask => {
-                    let (mut ask, creds) = (Some(ask), super::own_creds());
-                    let asked =
-                        wire.launch(limits, |core, waiter| core.take_query(true, &creds, &mut ask, waiter, limits));
-                    asked.await.ok().and_then(|answered| answered.reply.ok())
+                    wire.query(&super::own_creds(), ask, limits).await.ok().and_then(|answered| answered.reply.ok())
                 }
             };
             found.extend(known.and_then(|reply| pb::EntryReply::decode(reply).ok()?.attr).map(|attr| attr.ino));
@@ -356,9 +360,9 @@ impl Writeback {
     }
 
     /// Answers a query here, or else with `ask_cluster`. Asks again while this client changes files of the answer.
-    pub(crate) async fn query<F: Future<Output = Result<Answer<Reply>, ClientError>>>(
+    pub async fn query<F: Future<Output = Result<Answer<Reply>, ClientError>>>(
         &self,
-        wire: &Wire,
+        wire: &dyn Upstream,
         creds: &pb::Creds,
         ask: &query::Ask,
         limits: Limits,
@@ -385,7 +389,7 @@ impl Writeback {
     /// the answer depends on. Later operations are not waited for: a busy mount always has some.
     async fn answer(
         &self,
-        wire: &Wire,
+        wire: &dyn Upstream,
         creds: &pb::Creds,
         ask: &query::Ask,
         limits: Limits,

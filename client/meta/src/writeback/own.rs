@@ -1,12 +1,10 @@
 //! Gets a directory with its records, so that this client can decide in it.
 
-use super::{Writeback, decode};
-use crate::connection::wire::Wire;
+use super::{Upstream, Writeback, decode};
 use crate::outcome::Limits;
 use crate::{MutationContext, own_creds};
 use holdfast_common::error::ClientError;
 use holdfast_proto::{Ask, Op, pb};
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 /// Records of one directory.
@@ -14,7 +12,7 @@ const PAIRS_MAX: usize = 50_000;
 
 impl Writeback {
     /// Asks for a directory and its records. If that fails, the cluster goes on to decide there.
-    pub(super) async fn own(&self, wire: &Wire, dir: u64, limits: Limits) {
+    pub(super) async fn own(&self, wire: &dyn Upstream, dir: u64, limits: Limits) {
         if !self.state.lock().engine.starts_loading(dir, Instant::now()) {
             // Somebody else may load it. If that takes too long, the caller's next step says so.
             let _ = self.until(limits, |state| !state.engine.is_loading(dir)).await;
@@ -23,19 +21,19 @@ impl Writeback {
         let pairs = self.load(wire, dir, limits).await;
         let pairs = pairs.inspect_err(|error| tracing::debug!(dir, %error, "a directory is left to the cluster"));
         if !self.state.lock().engine.loaded(dir, pairs.ok(), Instant::now()) {
-            wire.link.clear_owned(vec![dir]);
+            wire.clear_owned(vec![dir]);
         }
         self.progress.notify_waiters();
         self.work.notify_one();
     }
 
-    async fn load(&self, wire: &Wire, dir: u64, limits: Limits) -> Result<Vec<pb::StatePair>, ClientError> {
+    async fn load(&self, wire: &dyn Upstream, dir: u64, limits: Limits) -> Result<Vec<pb::StatePair>, ClientError> {
         self.until(limits, |state| !state.engine.is_busy(dir)).await?;
         self.flush(limits).await?;
         let creds = own_creds();
         let owned =
             wire.mutate(MutationContext::NONE, &creds, pb::OwnOp { ino: dir }.into_wire(), limits).await?.reply?;
-        let (owned, level) = (decode::<pb::OwnReply>(owned)?, wire.link.level.load(Ordering::Acquire));
+        let (owned, level) = (decode::<pb::OwnReply>(owned)?, wire.level());
         let is_granted = {
             let mut state = self.state.lock();
             let is_granted = state.engine.granted(owned, level, Instant::now());
@@ -47,8 +45,7 @@ impl Writeback {
         }
         let (mut pairs, mut after) = (Vec::new(), 0);
         loop {
-            let mut ask = Some(pb::OwnedQuery { ino: dir, after }.into_wire());
-            let asked = wire.launch(limits, |core, waiter| core.take_query(true, &creds, &mut ask, waiter, limits));
+            let asked = wire.query(&creds, pb::OwnedQuery { ino: dir, after }.into_wire(), limits);
             let page = decode::<pb::OwnedReply>(asked.await?.reply?)?;
             pairs.extend(page.pairs);
             after = page.reached;

@@ -1,8 +1,7 @@
 //! How a client knows that it is still an owner. An answer of the leader proves it for `TRUST`, counted from the
 //! sending.
 
-use super::{State, TRUST, Writeback};
-use crate::connection::wire::Wire;
+use super::{State, TRUST, Upstream, Writeback};
 use crate::outcome::Limits;
 use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
@@ -35,9 +34,13 @@ impl State {
 impl Writeback {
     /// Waits for a proof that this client is still an owner, or is none any more. Where a commit takes longer than
     /// `TRUST`, each proof has expired when it arrives. Then the engine forgets its records, and the cluster decides.
-    pub(super) fn prove<'a>(&'a self, wire: &'a Wire, limits: Limits) -> BoxFuture<'a, Result<(), ClientError>> {
+    pub(super) fn prove<'a>(
+        &'a self,
+        wire: &'a dyn Upstream,
+        limits: Limits,
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
         Box::pin(async move {
-            wire.link.renew_promise();
+            wire.renew_promise();
             self.state.lock().wants_proof = true;
             self.hurry();
             let proved = self.until(limits, |state| state.is_sure(Instant::now()) || !state.engine.is_owner());

@@ -1,15 +1,13 @@
 //! Sends what was done ahead, and returns directories. Tells everybody concerned what is lost.
 
 use super::engine::Engine;
-use super::{Writeback, decode};
+use super::{Upstream, Writeback, decode};
 use crate::config::NO_DEADLINE;
-use crate::connection::wire::Wire;
 use crate::outcome::Limits;
 use holdfast_common::metrics;
 use holdfast_notes::kinds::STEPS;
 use holdfast_proto::{Op, pb};
 use holdfast_rules::apply::EVERY_DIR;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -26,8 +24,8 @@ const WATCH_EVERY: Duration = Duration::from_millis(500);
 
 impl Writeback {
     /// Sends what was done, until the link is stopped.
-    pub async fn run(self: Arc<Self>, wire: Wire) {
-        let mut stopped = pin!(wire.link.stop.clone().cancelled_owned());
+    pub async fn run(self: Arc<Self>, wire: Arc<dyn Upstream>) {
+        let mut stopped = wire.stopped();
         let mut tidied = Instant::now();
         loop {
             tokio::select! {
@@ -35,15 +33,15 @@ impl Writeback {
                 () = self.work.notified() => {}
                 () = tokio::time::sleep(TIDY_EVERY) => {}
             }
-            self.tidy(&wire, &mut tidied);
+            self.tidy(&*wire, &mut tidied);
             while self.state.lock().has_work() {
                 if !self.state.lock().engine.queue.fills_batch() {
                     let _ = tokio::time::timeout(GATHER, self.urgent.notified()).await;
                 }
-                self.tidy(&wire, &mut tidied);
+                self.tidy(&*wire, &mut tidied);
                 tokio::select! {
                     () = &mut stopped => return,
-                    () = self.send(&wire) => {}
+                    () = self.send(&*wire) => {}
                 }
             }
         }
@@ -58,14 +56,14 @@ impl Writeback {
         }
     }
 
-    fn tidy(&self, wire: &Wire, tidied: &mut Instant) {
+    fn tidy(&self, wire: &dyn Upstream, tidied: &mut Instant) {
         if tidied.elapsed() < TIDY_EVERY {
             return;
         }
         *tidied = Instant::now();
         let idle = self.state.lock().engine.tidy(*tidied);
         if !idle.is_empty() {
-            wire.link.clear_owned(idle);
+            wire.clear_owned(idle);
         }
     }
 
@@ -87,7 +85,7 @@ impl Writeback {
         }
     }
 
-    async fn send(&self, wire: &Wire) {
+    async fn send(&self, wire: &dyn Upstream) {
         self.wait_for_objects().await;
         let (batch, session, sent_before) = {
             let mut state = self.state.lock();
@@ -115,7 +113,7 @@ impl Writeback {
                     tracing::error!(?step, "the cluster has another result than this mount: please report it");
                     self.lose("the cluster has another result");
                 } else if returns_all {
-                    wire.link.clear_owned(self.recalled(&[EVERY_DIR]));
+                    wire.clear_owned(self.recalled(&[EVERY_DIR]));
                 }
                 if is_same && later {
                     tokio::time::sleep(LATER).await;

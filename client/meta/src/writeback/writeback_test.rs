@@ -3,6 +3,7 @@
 use super::*;
 use crate::config::MetaConfig;
 use crate::connection::link::Link;
+use crate::connection::wire::Wire;
 use prost::Message;
 use std::cell::Cell;
 
