@@ -73,6 +73,15 @@ pub struct Batch {
     pub dirs: Vec<u64>,
 }
 
+/// The requests to the cluster about one directory or file.
+#[derive(Debug, Default)]
+struct UnderWay {
+    count: u32,
+    /// The attributes in their answers may be old. Several requests have overlapped, and their callers take the answers
+    /// in any order. Or a directory was loaded meanwhile, which others could change until then.
+    may_be_outdated: bool,
+}
+
 #[derive(Debug, Default)]
 pub struct Engine {
     volume: u32,
@@ -93,7 +102,7 @@ pub struct Engine {
     /// know the id with which it could answer.
     warned: Option<Instant>,
     /// Requests to the cluster about a directory or file.
-    under_way: HashMap<u64, u32>,
+    under_way: HashMap<u64, UnderWay>,
     worth: Worth,
     used: HashMap<u64, Instant>,
     /// Files whose data is known, oldest first.
@@ -320,7 +329,9 @@ impl Engine {
             return false;
         }
         for ino in inos {
-            *self.under_way.entry(ino).or_default() += 1;
+            let requests = self.under_way.entry(ino).or_default();
+            requests.may_be_outdated |= requests.count > 0;
+            requests.count += 1;
             if matches!(op, Op::Own(_) | Op::SetLock(_)) {
                 continue;
             }
@@ -337,10 +348,11 @@ impl Engine {
 
     /// The cluster has answered, with these attributes.
     pub fn ended(&mut self, op: &Op, moved: &[u64], attr: Option<&pb::Attr>, now: Instant) {
+        let may_be_outdated = attr.and_then(|attr| self.under_way.get(&attr.ino)).is_some_and(|it| it.may_be_outdated);
         for ino in about(op, moved) {
-            if let Some(count) = self.under_way.get_mut(&ino) {
-                *count -= 1;
-                if *count == 0 {
+            if let Some(requests) = self.under_way.get_mut(&ino) {
+                requests.count -= 1;
+                if requests.count == 0 {
                     self.under_way.remove(&ino);
                 }
             }
@@ -355,7 +367,7 @@ impl Engine {
         let is_quiet = !self.under_way.contains_key(&attr.ino) && !self.queue.touches(attr.ino);
         let changes_file = matches!(op, Op::Setattr(_) | Op::CommitWrite(_) | Op::Fallocate(_) | Op::CopyFileRange(_));
         // Its extended attributes are not in the reply.
-        if changes_file && is_quiet && attr.xattrs == 0 && self.known.has_names(covering(attr)) {
+        if changes_file && is_quiet && !may_be_outdated && attr.xattrs == 0 && self.known.has_names(covering(attr)) {
             self.known.learn_file(attr);
         }
     }

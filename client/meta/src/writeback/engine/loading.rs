@@ -61,6 +61,7 @@ impl Engine {
     pub fn loaded(&mut self, dir: u64, pairs: Option<Vec<pb::StatePair>>, now: Instant) -> bool {
         let loading = self.loading.remove(&dir).unwrap_or_default();
         self.worth.loaded(dir, pairs.as_ref().map_or(0, Vec::len), now);
+        self.under_way.values_mut().for_each(|requests| requests.may_be_outdated = true);
         let is_unsure = |ino| loading.changed.contains(&ino) || self.under_way.contains_key(&ino);
         let is_kept = !loading.is_given_up && pairs.is_some_and(|pairs| self.known.load(dir, pairs, is_unsure).is_ok());
         if is_kept {

@@ -1,4 +1,4 @@
-//! A directory is loaded while the mount loses others, or returns this one.
+//! A directory is loaded while the mount loses others, returns this one, or waits for answers about its files.
 
 use super::*;
 use holdfast_rules::store::read;
@@ -86,4 +86,51 @@ fn an_answer_from_an_ended_session_confirms_nothing() {
     mount.engine.begin(0);
     assert!(mount.engine.confirmed(&batch, reply, mount.now));
     assert_eq!(mount.engine.queue.count(), 1);
+}
+
+/// A mount, one of its directories, and a file in it that the mount has made without owning anything.
+fn start_with_file() -> (Mount, u64, u64) {
+    let (mut mount, [dir, _]) = start();
+    let made =
+        mount.send(pb::CreateOp { parent: dir, name: "f".into(), mode: 0o644, ..Default::default() }.into_wire());
+    (mount, dir, attr_in(made).ino)
+}
+
+fn attr_in(answer: Answer) -> pb::Attr {
+    pb::EntryReply::decode(answer.expect("works")).expect("decodes").attr.expect("attributes")
+}
+
+fn resize(ino: u64, size: u64) -> Op {
+    pb::SetattrOp { ino, size: Some(size), ..Default::default() }.into_wire()
+}
+
+/// The cluster does an operation of the mount. Returns the attributes for `Engine::ended`.
+fn ask_cluster(mount: &mut Mount, op: &Op) -> pb::Attr {
+    assert!(mount.engine.begins(op, &[], mount.now));
+    attr_in(mount.send(op.clone()))
+}
+
+#[test]
+fn the_older_of_two_answers_about_a_file_does_not_count_because_it_is_taken_last() {
+    let (mut mount, dir, ino) = start_with_file();
+    mount.own(dir);
+    let changes = [1, 2].map(|size| (resize(ino, size), ask_cluster(&mut mount, &resize(ino, size))));
+    for (op, attr) in changes.iter().rev() {
+        mount.engine.ended(op, &[], Some(attr), mount.now);
+    }
+    assert_eq!(attr_in(mount.ask(pb::GetattrQuery { ino }.into_wire())).size, 2);
+
+    let attr = ask_cluster(&mut mount, &resize(ino, 3));
+    mount.engine.ended(&resize(ino, 3), &[], Some(&attr), mount.now);
+    assert!(mount.engine.knows(ino), "an answer that has no rival counts");
+}
+
+#[test]
+fn an_answer_from_before_the_load_of_a_directory_does_not_hide_the_change_of_another_mount() {
+    let (mut mount, dir, ino) = start_with_file();
+    let attr = ask_cluster(&mut mount, &resize(ino, 1));
+    Mount::new(&mount.cluster, 2).send(resize(ino, 2)).expect("resizes");
+    mount.own(dir);
+    mount.engine.ended(&resize(ino, 1), &[], Some(&attr), mount.now);
+    assert_eq!(attr_in(mount.ask(pb::GetattrQuery { ino }.into_wire())).size, 2);
 }
