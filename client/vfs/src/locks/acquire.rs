@@ -116,8 +116,21 @@ impl Locks {
                 locked => return locked,
             }
             let replaced = Box::pin(session.await_next(&self.meta, ino));
-            cx.unless_ended(EndedBy::FatalSignal, replaced).await.ok_or(FsErrno::Intr)??;
+            let ended_by = self.ending_signals(caller, ino, request, request.claim()?, waits);
+            cx.unless_ended(ended_by, replaced).await.ok_or(FsErrno::Intr)??;
         }
+    }
+
+    /// Whether the request turns a write lock of its owner into a read lock.
+    fn weakens(&self, ino: Ino, request: &LockRequest, claim: Claim) -> bool {
+        self.table.strongest_released(ino, request.replacing(claim)) > Some(claim.mode)
+    }
+
+    /// Any signal ends a request that could block on a local filesystem. Programs expect no EINTR from other ones.
+    fn ending_signals(&self, caller: Caller, ino: Ino, request: &LockRequest, claim: Claim, waits: bool) -> EndedBy {
+        let has_all = || self.inodes.with_locks(ino, |file| file.has_all_of(request.owner, claim)) == Some(true);
+        let may_block = waits && !self.weakens(ino, request, claim) && !has_all();
+        if may_block { EndedBy::AnySignal { thread: caller.pid } } else { EndedBy::FatalSignal }
     }
 
     async fn lock_in_session(
@@ -131,15 +144,13 @@ impl Locks {
     ) -> Result<(), ClientError> {
         let owner = request.owner;
         let claim = request.claim()?;
-        let weakens = self.table.strongest_released(ino, request.replacing(claim)) > Some(claim.mode);
+        let weakens = self.weakens(ino, request, claim);
         if let Some(handle) = handle.filter(|_| weakens && !planted(Bug::UnsavedDowngrade)) {
             self.writer.save_data_of_dead_writers().await;
             // After a failure the write lock stays, and so does the data.
             self.writer.flush_for_release(handle, Some(claim.mode), Unsaved::Stays).await?;
         }
-        let may_block =
-            waits && !weakens && self.inodes.with_locks(ino, |file| file.has_all_of(owner, claim)) != Some(true);
-        let ended_by = if may_block { EndedBy::AnySignal { thread: caller.pid } } else { EndedBy::FatalSignal };
+        let ended_by = self.ending_signals(caller, ino, request, claim, waits && !weakens);
         let repeated = cx.id().filter(|_| cx.is_repeated());
         let prepared = cx.unless_ended(ended_by, self.prepare_lock(ino, handle, request, claim)).await;
         let holder = prepared.unwrap_or(Err(FsErrno::Intr.into())).inspect_err(|error| {
