@@ -8,6 +8,8 @@ use tokio::time::Instant;
 thread_local! {
     static STATE: Cell<u64> = const { Cell::new(0) };
     static BEGAN: Cell<Option<Instant>> = const { Cell::new(None) };
+    /// Whether the clock of `std` follows each timer. Otherwise only `sleep` moves it.
+    static IS_CLOCK_EXACT: Cell<bool> = const { Cell::new(false) };
     /// None: the run keeps no trace.
     pub static TRACE: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
 }
@@ -37,6 +39,19 @@ fn elapsed() -> Duration {
 pub async fn sleep(millis_max: usize) {
     tokio::time::sleep(Duration::from_millis(below(millis_max + 1) as u64)).await;
     os::set_clock(elapsed().as_nanos() as u64);
+}
+
+/// For runs with code whose safety depends on the clock of `std`, as that of an owner does.
+pub fn keep_clock_exact() {
+    IS_CLOCK_EXACT.set(true);
+    on_wake_up();
+}
+
+/// The runtime calls it whenever its clock may have jumped.
+pub fn on_wake_up() {
+    if IS_CLOCK_EXACT.get() {
+        os::set_clock(elapsed().as_nanos() as u64);
+    }
 }
 
 /// A thread may lose its core here.

@@ -4,9 +4,10 @@
 //! `HOLDFAST_SEED` is the first seed, and `HOLDFAST_SEEDS` their number. A single seed that fails prints its trace.
 //!
 //! The model has points 1 to 8 of "What the kernel does" in rules.md, and the cache of attributes. Up to three
-//! mounts run on metad's state machine. A seed draws the programs and each delay. The model has neither the real
-//! `--writeback` nor faults, and has point 8 only for a file that one mount writes. jepsen's workload `bytes` and
-//! `cluster/coherence/shrinking` check the same promise on real mounts.
+//! mounts run on metad's state machine. A seed draws the programs and each delay. It also draws which mounts have
+//! `--writeback` (`writeback.rs`). Readers must not notice that option, and after an fsync the nodes must have the
+//! file's size. The model has no faults, and has point 8 only for a file that one mount writes. jepsen's workload
+//! `bytes` and `cluster/coherence/shrinking` check the same promise on real mounts.
 
 mod attributes;
 mod calls;
@@ -25,6 +26,7 @@ mod programs;
 mod server;
 mod shapes;
 mod store;
+mod writeback;
 
 use calls::{File, Lock};
 use cluster::{Cluster, Pace, Session};
@@ -47,7 +49,7 @@ use tokio::task::JoinSet;
 /// Of the simulated clock. A run takes a few seconds.
 const HANGS_AFTER: Duration = Duration::from_secs(60);
 const KERNELS: &[Linux] = &[Linux::V5_10, Linux::V6_18, Linux::V7_3, Linux::V7_4];
-const PACES: &[Pace] = &[Pace::Usual, Pace::Usual, Pace::Usual, Pace::Ahead, Pace::Slow];
+const PACES: &[Pace] = &[Pace::Usual, Pace::Usual, Pace::Usual, Pace::Quick, Pace::Slow];
 
 fn draw() -> Plan {
     let lock = pick(&[None, None, Some(Lock::Flock), Some(Lock::Fcntl), Some(Lock::Ofd)]);
@@ -64,11 +66,20 @@ fn draw() -> Plan {
 }
 
 async fn start_machines(count: usize) -> Vec<Arc<Inode>> {
-    start_machines_with(count, KERNELS, &[Pace::Usual]).await
+    start_drawn_machines(count, KERNELS, &[Pace::Usual], || false).await
 }
 
-/// Each machine draws one of the kernels, and one of the paces.
+/// Each machine draws one of the kernels, one of the paces, and whether it has `--writeback`.
 async fn start_machines_with(count: usize, kernels: &[Linux], paces: &[Pace]) -> Vec<Arc<Inode>> {
+    start_drawn_machines(count, kernels, paces, writeback::draw).await
+}
+
+async fn start_drawn_machines(
+    count: usize,
+    kernels: &[Linux],
+    paces: &[Pace],
+    has_writeback: fn() -> bool,
+) -> Vec<Arc<Inode>> {
     let (inline_max, store) = (pick(&[0, 4096]), Arc::new(Uplink::quick(Arc::default())));
     let cluster = Cluster::start(inline_max);
     let create = pb::CreateOp { parent: ROOT_INO, name: NAME, mode: 0o644, ..Default::default() };
@@ -76,13 +87,17 @@ async fn start_machines_with(count: usize, kernels: &[Linux], paces: &[Pace]) ->
     let ino = created.reply.attr.expect("has attributes").ino();
     let start = |machine| {
         let meta = Session::open_with(&cluster, pick(paces), Notes::create().expect("shared memory"));
-        let setup = Setup { store: store.clone(), inline_max, leases: !one_in(4) };
+        let has_writeback = has_writeback();
+        let setup = Setup { store: store.clone(), inline_max, leases: has_writeback || !one_in(4), has_writeback };
         let inode = Arc::new(Inode::new(machine, Server::new(setup, ino), pick(kernels)));
-        dice::trace(format_args!("{machine}x   {:?}", inode.linux));
+        dice::trace(format_args!("{machine}x   {:?}, writeback: {has_writeback}", inode.linux));
         inode.server.start(&inode, meta, &Found::default(), None);
         inode
     };
-    (0..count).map(start).collect()
+    let machines: Vec<_> = (0..count).map(start).collect();
+    // An owner knows the slices only of a file that was empty when it got the directory.
+    machines[0].server.client().earn_directory().await;
+    machines
 }
 
 async fn run() {
@@ -149,7 +164,8 @@ fn run_seed(model: Model, seed: u64, traces: bool) -> (Option<String>, Vec<Strin
         os::set_clock(0);
         dice::TRACE.set(traces.then(Vec::new));
         let ended = std::panic::catch_unwind(|| {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+            let mut builder = tokio::runtime::Builder::new_current_thread();
+            let runtime = builder.enable_time().start_paused(true).on_thread_unpark(dice::on_wake_up).build();
             runtime.expect("a runtime").block_on(async {
                 dice::begin(seed);
                 model().await;
@@ -218,9 +234,13 @@ fn each_planted_bug_is_found() {
         (Bug::OwnCommitIsForeign, &["a needless drop"]),
         (Bug::LateReleaseUnlocks, &["two holders", "too short"]),
         (Bug::InheritedRange, &["a hang"]),
+        (Bug::HollowSync, &["not durable"]),
+        (Bug::SwappedSteps, &["a step has another result", "old bytes"]),
+        (Bug::EarlyReturn, &["a step has another result", "old bytes", "too short", "too long"]),
     ] {
         assert_found("no_seed_reads_wrong_bytes", bug, symptoms);
     }
+    assert_found("no_seed_misleads", Bug::HollowSync, &["not durable"]);
     assert_found("a_follower_of_a_local_log", Bug::NeedlessDrop, wrong);
     assert_found("a_stat_that_gives_up", Bug::UnvoidedReply, &["a lost write"]);
     assert_found("a_stat_that_gives_up", Bug::UnlockedLowering, &["a lost write"]);
@@ -237,6 +257,8 @@ fn each_planted_bug_of_killed_jobs_is_found() {
         (Bug::UnsavedExit, overwritten),
         (Bug::LateMutation, overwritten),
         (Bug::LateCommit, overwritten),
+        (Bug::HollowSync, overwritten),
+        (Bug::DroppedSteps, overwritten),
         (Bug::ForgottenWork, &["a hang", "lost work", "a change under the lock"]),
     ] {
         assert_found("no_seed_lets_a_killed_job", bug, symptoms);

@@ -121,6 +121,7 @@ impl Process {
         let mut kept = None;
         for _ in 0..TURNS {
             dice::sleep(pick(&[0, 0, 10, 10, 150])).await;
+            self.inode.server.client().sometimes_earn_directory().await;
             kept = match self.world.plan.lock {
                 Some(lock) => self.turn_by_lock(lock, kept).await,
                 None => self.turn_by_agreement(kept).await,
@@ -164,12 +165,19 @@ impl Process {
         self.work(&file, self.horizon(), &WHOLE).await;
         let mut kept = None;
         if one_in(2) {
-            kept.insert(file).fsync().await
+            self.sync_own_changes(kept.insert(file)).await
         } else {
             file.close().await
         }
         self.world.oracle.lock().publish(None, &WHOLE);
         kept
+    }
+
+    /// An fsync by the only process that may change the size. Then the nodes have that size, also with `--writeback`.
+    async fn sync_own_changes(&self, file: &File) {
+        file.fsync().await;
+        let (durable, size) = (self.inode.server.durable_size(), self.world.oracle.lock().size);
+        assert_eq!(durable, size, "not durable: after an fsync, the nodes have another size");
     }
 
     /// `before`: as of the request for the turn. It counts for the cells of others.
@@ -218,7 +226,7 @@ impl Process {
                     self.has_failed();
                 }
                 dice::pause().await;
-                file.fsync().await;
+                self.sync_own_changes(file).await;
             }
             0..4 if !file.access.appends => self.write(file, Some(at), 1 + below(6)).await,
             _ if size < CELLS_MAX => {

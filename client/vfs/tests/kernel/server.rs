@@ -6,12 +6,13 @@ use crate::dice;
 use crate::inode::Inode;
 use crate::notifier::Notifier;
 use crate::store::Uplink;
+use crate::writeback::MountClient;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_data::{Data, DataConfig};
-use holdfast_meta::{Leasing, MetaApi, NameCache};
+use holdfast_meta::{MetaApi, NameCache};
 use holdfast_notes::{Found, Note, Notes, kinds};
 use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::{Caller, Fh, RequestState, Vfs, VfsOptions, WriteMode, pushes};
@@ -78,6 +79,7 @@ pub struct Setup {
     pub store: Arc<Uplink>,
     pub inline_max: u32,
     pub leases: bool,
+    pub has_writeback: bool,
 }
 
 pub struct Server {
@@ -85,6 +87,8 @@ pub struct Server {
     current: watch::Sender<Option<Arc<Vfs>>>,
     /// That of the last server that has started.
     session: Mutex<Weak<Session>>,
+    /// That of the last server that has started.
+    client: Mutex<Option<MountClient>>,
     setup: Setup,
     requests_count: AtomicU64,
     pub ino: Ino,
@@ -99,6 +103,7 @@ impl Server {
         Server {
             current: watch::Sender::new(None),
             session: Mutex::default(),
+            client: Mutex::default(),
             setup,
             requests_count: AtomicU64::new(0),
             ino,
@@ -107,25 +112,39 @@ impl Server {
 
     /// `found` and `parcel`: what the last server has left.
     pub fn start(&self, inode: &Arc<Inode>, meta: Arc<Session>, found: &Found, parcel: Option<&Found>) {
-        let Setup { store, inline_max, leases } = self.setup.clone();
-        let data = Data::new(meta.clone().into(), store.blocks(), DataConfig { inline_max, ..DataConfig::default() });
+        let Setup { store, inline_max, leases, has_writeback } = self.setup.clone();
+        let client = MountClient::start(meta.clone(), &store, has_writeback);
+        let config = DataConfig { inline_max, ..DataConfig::default() };
+        let data = Data::new(client.meta.clone(), client.blocks.clone(), config);
         let mut options = VfsOptions::default();
         options.leases = leases;
-        let vfs = Vfs::new(meta.clone().into(), data, options);
-        let resumed = parcel.is_some().then(|| vfs.resume(found, parcel));
+        let vfs = Vfs::new(client.meta.clone(), data, options);
+        let resumed = parcel.map(|parcel| client.resume(&vfs, found, parcel));
         vfs.set_kernel_cache(Box::new(Notifier::new(inode, &meta)));
-        meta.set_name_cache(Box::new(Recalls(Arc::downgrade(&vfs))));
+        client.meta.set_name_cache(Box::new(Recalls(Arc::downgrade(&vfs))));
         resumed.into_iter().for_each(|resumed| vfs.go_on(resumed));
         tokio::spawn(pushes::run(vfs.clone()));
         tokio::spawn(vfs.follow_open_files());
         *self.session.lock() = Arc::downgrade(&meta);
+        *self.client.lock() = Some(client);
         self.current.send_replace(Some(vfs));
+    }
+
+    pub fn client(&self) -> MountClient {
+        self.client.lock().clone().expect("a server has started")
+    }
+
+    /// The size that would survive a power loss of this machine.
+    pub fn durable_size(&self) -> usize {
+        cells_of(self.session.lock().upgrade().expect("its server has it").durable_size(self.ino))
     }
 
     /// The next server gets a copy of the notes, because the tasks of the old one cannot be killed.
     pub async fn hand_over(&self, inode: &Arc<Inode>) {
         let old = self.current.borrow().clone().expect("one hand-over at a time");
         let session = self.session.lock().upgrade().expect("its server has it");
+        let client = self.client();
+        client.prepare_hand_over().await;
         // The model's sessions do not recognise a repeated mutation.
         while session.is_mutating() {
             dice::sleep(2).await;
@@ -133,6 +152,7 @@ impl Server {
         dice::trace(format_args!("{}x   hand-over", inode.machine));
         let mut parcel = old.notes().begin_parcel().expect("shared memory");
         old.data().pack_dirty(&mut parcel);
+        client.stop(&mut parcel);
         parcel.leave().expect("shared memory");
         let found = old.notes().read().expect("sound notes");
         let parcel = old.notes().read_parcel(&found).expect("a sound parcel");

@@ -5,7 +5,7 @@ use crate::calls::{File, Read, setattr};
 use crate::dice::{self, below, one_in, pick};
 use crate::inode::{Inode, Linux};
 use crate::server::{PAGE, Thread};
-use crate::{KERNELS, PACES, run_seed, run_seeds, start_machines_with};
+use crate::{KERNELS, PACES, run_seed, run_seeds, start_drawn_machines, writeback};
 use futures::future::join_all;
 use libc::{O_APPEND, O_RDONLY, O_RDWR, O_WRONLY};
 use std::cell::Cell;
@@ -50,6 +50,7 @@ impl Scene {
     async fn append(&self, log: File) {
         let rest = pick(&[0, 5, 40]);
         for cell in 2..2 + APPENDS {
+            log.inode.server.client().sometimes_earn_directory().await;
             log.write(None, &vec![cell as u16; 1 + below(3)], false).await;
             if one_in(2) {
                 log.fsync().await;
@@ -104,15 +105,16 @@ impl Scene {
     }
 }
 
-async fn run(shape: Shape) {
+async fn run(shape: Shape, has_writeback: fn() -> bool) {
     let kernels = if shape == Shape::Local { &[Linux::V7_3] } else { KERNELS };
-    let machines = start_machines_with(2, kernels, PACES).await;
+    let machines = start_drawn_machines(2, kernels, PACES, has_writeback).await;
     let is_hidden = one_in(4);
     dice::trace(format_args!("hidden threads: {is_hidden}"));
     let scene =
         Scene { shape, there: machines[0].clone(), here: machines[1].clone(), is_hidden, is_over: false.into() };
     scene.here.state.lock().stalls_readers = shape == Shape::Local;
     let writers = if shape == Shape::Readers { &scene.there } else { &scene.here };
+    writers.server.client().earn_directory().await;
     let first = scene.open(writers, 1, O_RDWR).await;
     first.write(Some(0), &[1; FLOOR], false).await;
     first.close().await;
@@ -127,24 +129,24 @@ async fn run(shape: Shape) {
 
 #[test]
 fn a_follower_of_a_local_log_gets_no_zeros() {
-    run_seeds(|| Box::pin(run(Shape::Local)), 100);
+    run_seeds(|| Box::pin(run(Shape::Local, writeback::draw)), 100);
 }
 
 #[test]
 fn a_machine_that_only_reads_a_rotated_log_gets_neither_zeros_nor_errors() {
-    run_seeds(|| Box::pin(run(Shape::Readers)), 100);
+    run_seeds(|| Box::pin(run(Shape::Readers, writeback::draw)), 100);
 }
 
 #[test]
 fn a_reader_beside_direct_appends_to_a_rotated_log_gets_neither_zeros_nor_errors() {
-    run_seeds(|| Box::pin(run(Shape::Log)), 100);
+    run_seeds(|| Box::pin(run(Shape::Log, writeback::draw)), 100);
     // A hand-over while a held fill blocks an append, and a first fill that meets a notification.
     for seed in [494, 1886] {
-        assert_eq!(run_seed(|| Box::pin(run(Shape::Log)), seed, false).0, None, "HOLDFAST_SEED={seed}");
+        assert_eq!(run_seed(|| Box::pin(run(Shape::Log, || false)), seed, false).0, None, "HOLDFAST_SEED={seed}");
     }
 }
 
 #[test]
 fn a_reader_beside_unlocked_appends_through_the_pages_gets_no_zeros() {
-    run_seeds(|| Box::pin(run(Shape::Wild)), 50);
+    run_seeds(|| Box::pin(run(Shape::Wild, writeback::draw)), 50);
 }

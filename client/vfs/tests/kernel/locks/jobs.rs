@@ -7,9 +7,13 @@
 //! Jobs have children, inherit descriptors, append, exit without a sync, and lock as `flock -o` does. The model has no
 //! cache of names, and its own version of the client's retries, so `tests/cluster/mounts/killed_jobs.rs` checks those
 //! on real mounts.
+//!
+//! A mount may have `--writeback`. If it is cut off and the leader takes its directory, it loses what it has not sent.
+//! Only then may its calls fail, and only then may a job that has not synced its last change leave something else in
+//! the file. If that change was a rename, the file has its old or its new content.
 
 use super::link::Link;
-use super::machine::Machine;
+use super::machine::{Machine, Standing};
 use super::process::{self, File, Process, Result};
 use crate::cluster::{Cluster, Session};
 use crate::dice::{self, below, one_in, pick};
@@ -37,13 +41,47 @@ const HANGS_AFTER: Duration = Duration::from_secs(3600);
 /// Longer than all outages of a round.
 const SETTLES_WITHIN: Duration = Duration::from_secs(100);
 
+/// The content of the report. None: it does not exist.
+type Report = Option<Vec<u8>>;
+
+/// The result of a job that has succeeded.
+struct Work<'a> {
+    text: Bytes,
+    machine: &'a Machine,
+    /// That of the machine when the job began.
+    standing: Standing,
+    durability: Durability,
+}
+
+/// What a loss of `--writeback` may do to the work of a job.
+enum Durability {
+    /// Nothing: the job has synced its last change.
+    Synced,
+    /// It may undo the rename of a synced file over this report.
+    Renamed { old: Report },
+    /// It may leave anything.
+    Unsynced,
+}
+
+impl Work<'_> {
+    fn allows(&self, found: &Report) -> bool {
+        let may_be_lost = self.machine.may_have_lost_since(self.standing);
+        found.as_deref() == Some(&self.text[..])
+            || match &self.durability {
+                Durability::Synced => false,
+                Durability::Renamed { old } => may_be_lost && found == old,
+                Durability::Unsynced => may_be_lost,
+            }
+    }
+}
+
 struct World<'a> {
     machines: &'a [Machine],
     /// None: only the scheduler orders the jobs.
     lock: Option<LockKind>,
     processes_count: Cell<u32>,
     /// The result of the last job. None: it has not succeeded, so the file may have anything.
-    expected: RefCell<Option<Bytes>>,
+    expected: RefCell<Option<Work<'a>>>,
     releases: UnboundedSender<(&'a Machine, File)>,
 }
 
@@ -52,7 +90,7 @@ pub async fn run() {
     let store = Arc::new(MemoryStore::default());
     let start = |_| {
         let uplink = Uplink::slow(store.clone(), Duration::from_millis(pick(&[0, 300, 3_000])));
-        Machine::start(Link::new(&cluster, Session::open(&cluster)), uplink, !one_in(4))
+        Machine::start(Link::new(&cluster, Session::open(&cluster)), uplink)
     };
     let machines: Vec<_> = (0..2 + below(2)).map(start).collect();
     let lock = pick(&[None, Some(LockKind::Flock), Some(LockKind::Range)]);
@@ -75,6 +113,7 @@ impl<'a> World<'a> {
             join(join_all((0..schedulers_count).map(schedule)), self.disturb()).await;
             sleep(SETTLES_WITHIN).await;
             for machine in self.machines {
+                assert!(!machine.has_lost_steps() || machine.was_cut_off.get(), "a needless loss of steps");
                 self.check(&self.spawn(machine)).await.expect("all outages are over");
             }
         }
@@ -97,7 +136,7 @@ impl<'a> World<'a> {
             machine.had_outage.set(true);
             if one_in(2) {
                 dice::sleep(8_000).await;
-                hand_over(machine).await;
+                machine.hand_over_between_answers().await;
                 dice::trace(format_args!("machine {number} is handed over"));
             }
         }
@@ -122,21 +161,34 @@ impl<'a> World<'a> {
             lock_file = Some(file);
         }
         dice::trace(format_args!("job {} begins on machine {place}", job.number));
+        let standing = parent.machine.standing();
         let before = self.check(&parent).await;
         if self.lock.is_some() {
             dice::sleep(pick(&[0, 4_000])).await;
-            assert!(before == self.check(&parent).await, "a change under the lock of {}", job.number);
+            let is_same = before == self.check(&parent).await;
+            assert!(is_same || job.machine.may_have_lost_since(standing), "a change under the lock of {}", job.number);
         }
 
-        self.expected.take();
+        job.machine.client().earn_directory().await;
+        // The data of a job that has failed may still arrive, and unsent steps may still be lost.
+        let is_settled =
+            |last: Work<'_>| matches!(last.durability, Durability::Synced) || !last.machine.client().has_writeback();
+        let is_certain = self.expected.take().is_some_and(is_settled);
+        let old = before.ok().filter(|_| is_certain);
         if one_in(2) {
             job.kill_at(Instant::now() + Duration::from_millis(below(pick(&[40, 400, 5_000])) as u64));
         }
         let mut open = Vec::from_iter(lock_file);
-        let worked = self.work(&job, &mut open).await;
+        let worked = self.work(&job, &mut open, old).await;
         dice::trace(format_args!("job {} ends: {:?}", job.number, worked.as_ref().err()));
-        assert!(worked.is_ok() || job.is_killed() || self.lock.is_none(), "job {} fails: {worked:?}", job.number);
-        self.expected.replace(worked.ok());
+        let may_fail = job.is_killed() || self.lock.is_none() || job.machine.has_lost_steps();
+        assert!(worked.is_ok() || may_fail, "job {} fails: {:?}", job.number, worked.err());
+        self.expected.replace(worked.ok().map(|(text, durability)| Work {
+            text,
+            machine: job.machine,
+            standing,
+            durability,
+        }));
         if let Some(file) = lock_file.filter(|_| self.lock == Some(LockKind::Flock) && job.is_killed() && one_in(2)) {
             // As with `flock -o`: the job lacks the descriptor, and is killed together with its parent.
             let holder_ends = async {
@@ -187,7 +239,8 @@ impl<'a> World<'a> {
     }
 
     /// Writes the report in one of three ways, and mostly syncs it. `open` gets the files that the exit must close.
-    async fn work(&self, job: &Process<'a>, open: &mut Vec<File>) -> Result<Bytes> {
+    /// `old`: what the report has for certain before the job.
+    async fn work(&self, job: &Process<'a>, open: &mut Vec<File>, old: Option<Report>) -> Result<(Bytes, Durability)> {
         let text = Bytes::from(vec![job.number as u8; 1 + below(300)]);
         let name = if one_in(3) { Bytes::from(format!("new-{}", job.number)) } else { REPORT };
         if name == REPORT && one_in(2) {
@@ -206,15 +259,19 @@ impl<'a> World<'a> {
         // Its exit closes the lock file first, and that ends the lock.
         let may_skip_sync = self.lock == Some(LockKind::Range) && name == REPORT && job.killed_at.is_none();
         if may_skip_sync && one_in(2) {
-            return Ok(text);
+            return Ok((text, Durability::Unsynced));
         }
         maybe_cut_off(job);
         job.fsync(file).await?;
         if name != REPORT {
             maybe_cut_off(job);
             job.rename(&name, &REPORT).await?;
+            if !job.machine.client().has_writeback() || one_in(2) {
+                return Ok((text, old.map_or(Durability::Unsynced, |old| Durability::Renamed { old })));
+            }
+            job.fsync_dir().await?;
         }
-        Ok(text)
+        Ok((text, Durability::Synced))
     }
 
     /// The kernel tries once more after ESTALE.
@@ -225,8 +282,8 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Reads the report. None: it does not exist.
-    async fn check(&self, reader: &Process<'a>) -> Result<Option<Vec<u8>>> {
+    /// Reads the report.
+    async fn check(&self, reader: &Process<'a>) -> Result<Report> {
         let mut found = None;
         match self.open_anew(reader, &REPORT, false).await {
             Ok(file) => {
@@ -240,8 +297,8 @@ impl<'a> World<'a> {
         }
         if let Some(expected) = &*self.expected.borrow() {
             let writers = found.as_ref().map(|text| (text.first(), text.last()));
-            let is_intact = found.as_deref() == Some(&expected[..]);
-            assert!(is_intact, "lost work: {} reads {writers:?} in place of {}", reader.number, expected[0]);
+            let (reader, job) = (reader.number, expected.text[0]);
+            assert!(expected.allows(&found), "lost work: {reader} reads {writers:?} in place of {job}");
         }
         Ok(found)
     }
@@ -263,13 +320,4 @@ fn maybe_cut_off(job: &Process<'_>) {
 
 fn is_missing(error: &ClientError) -> bool {
     *error == FsErrno::NoEnt.into()
-}
-
-/// The model does not pass the answers of mutations on, so it waits for a moment without one.
-async fn hand_over(machine: &Machine) {
-    machine.link().travel().await;
-    while machine.link().awaits_answer() {
-        sleep(Duration::from_millis(1)).await;
-    }
-    machine.hand_over();
 }

@@ -3,6 +3,7 @@
 
 use crate::cluster::{Cluster, Session};
 use crate::dice;
+use crate::writeback::{Connection, WritebackClient};
 use async_trait::async_trait;
 use holdfast_common::error::ClientError;
 use holdfast_meta::cancellation::{self, Cancellation};
@@ -29,6 +30,8 @@ struct State {
     /// The requests whose callers do not have their answers yet.
     requests: Vec<Weak<Request>>,
     receiver: Option<mpsc::UnboundedReceiver<pb::Push>>,
+    /// Hears of each new session.
+    writeback: Weak<WritebackClient>,
 }
 
 struct Request {
@@ -58,7 +61,15 @@ impl Link {
         }
         let receiver = Some(receiver);
         let now = Instant::now();
-        let state = State { session, away_since: now, away_until: now, is_dead: false, requests: Vec::new(), receiver };
+        let state = State {
+            session,
+            away_since: now,
+            away_until: now,
+            is_dead: false,
+            requests: Vec::new(),
+            receiver,
+            writeback: Weak::new(),
+        };
         let notes = Notes::create().expect("shared memory");
         Link { cluster: cluster.clone(), state: Arc::new(state.into()), pushes, flights: Default::default(), notes }
     }
@@ -89,9 +100,20 @@ impl Link {
             sleep_until(away_until()).await;
             dice::sleep(20).await;
         }
-        if self.state.lock().is_dead {
+        if self.is_dead() {
             std::future::pending().await
         }
+    }
+
+    fn is_dead(&self) -> bool {
+        self.state.lock().is_dead
+    }
+
+    /// Replaces the session if it has ended while a request waited for an owner. Returns whether it has.
+    fn notice_loss(&self, answer: &Result<Answer<Reply>, ClientError>) -> bool {
+        let is_lost = matches!(answer, Err(ClientError::SessionLost)) && !self.is_dead();
+        is_lost.then(|| self.live_session());
+        is_lost
     }
 
     /// Whether a mutation has happened, and its caller does not know yet.
@@ -125,6 +147,9 @@ impl Link {
         if !old.is_alive() {
             let new = Session::open(&self.cluster);
             new.push_to(self.pushes.clone());
+            let writeback = self.state.lock().writeback.clone();
+            new.attach(writeback.clone());
+            writeback.upgrade().inspect(|writeback| writeback.begin_session(new.session()));
             self.state.lock().session = new;
             let lost = Event::SessionLost(pb::SessionLost { session: old.session() });
             self.pushes.send(pb::Push { event: Some(lost) }).expect("the server listens");
@@ -157,7 +182,8 @@ impl Link {
             let session = link.live_session();
             let mut answer = Err(ClientError::SessionLost);
             if session.session() == under {
-                answer = session.mutate_now(&creds, op.clone());
+                answer = session.apply(&creds, op.clone(), || link.is_dead()).await;
+                link.notice_loss(&answer);
             }
             request.is_applied.store(true, Relaxed);
             dice::trace(format_args!("    session {under}: {op:?}: {:?}", answer.as_ref().err()));
@@ -169,6 +195,32 @@ impl Link {
     }
 }
 
+#[async_trait]
+impl Connection for Link {
+    async fn one_way(&self) {
+        self.travel().await;
+    }
+
+    async fn exchange_frame(&self) {
+        self.travel().await;
+        self.live_session();
+        self.travel().await;
+    }
+
+    fn attach(&self, writeback: Weak<WritebackClient>) {
+        self.current().attach(writeback.clone());
+        self.state.lock().writeback = writeback;
+    }
+
+    fn volume(&self) -> u32 {
+        self.current().volume()
+    }
+
+    fn deadline(&self) -> Duration {
+        TIMEOUT
+    }
+}
+
 /// Calls have the deadline of a library, so that the model of locks meets requests without an answer.
 #[async_trait]
 impl MetaApi for Link {
@@ -177,9 +229,9 @@ impl MetaApi for Link {
         cx: MutationContext<'_>,
         creds: &pb::Creds,
         op: pb::mutation::Op,
-        _: Deadline,
+        deadline: Deadline,
     ) -> Result<Answer<Reply>, ClientError> {
-        if cancellation::is_change(&op) {
+        if cancellation::is_change(&op) || deadline == Deadline::Never {
             return self.send(cx, creds, op).await;
         }
         in_time(self.send(cx, creds, op)).await?
@@ -188,9 +240,13 @@ impl MetaApi for Link {
     async fn send_query(&self, creds: &pb::Creds, ask: pb::query::Ask) -> Result<Answer<Reply>, ClientError> {
         let _unanswered = self.begin_request();
         in_time(self.travel()).await?;
-        let answer = self.live_session().query_now(creds, ask);
-        in_time(self.travel()).await?;
-        answer
+        loop {
+            let answer = in_time(self.live_session().answer(creds, ask.clone())).await?;
+            if !self.notice_loss(&answer) {
+                in_time(self.travel()).await?;
+                return answer;
+            }
+        }
     }
 
     fn notify(&self, _: Notice) -> bool {

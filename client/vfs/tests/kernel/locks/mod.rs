@@ -7,9 +7,14 @@
 //! Up to three mounts run on metad's state machine. The model also checks that no change succeeds under another
 //! program's conflicting lock. It has no `/proc` and no mappings, so `tests/cluster/locking/fence_holders.py` checks
 //! those on a real mount.
+//!
+//! A mount may have `--writeback`. It may then answer a change before it knows that a lock is lost, but the nodes must
+//! never do that change. They have each change after a sync. Only the end of a session, or the silence of a mount that
+//! is cut off, may lose one.
 
 pub mod jobs;
 mod link;
+mod lost_session;
 mod machine;
 mod process;
 mod program;
@@ -36,6 +41,7 @@ const ROUNDS: usize = 5;
 /// All times are those of the simulated clock.
 const HANGS_AFTER: Duration = Duration::from_secs(3600);
 const SETTLES_WITHIN: Duration = Duration::from_secs(10);
+const OUTAGES_END_WITHIN: Duration = Duration::from_secs(140);
 
 pub async fn run() {
     let cluster = Cluster::start(0);
@@ -44,10 +50,11 @@ pub async fn run() {
     let created = Meta::from(judge.clone()).mutate(&own_creds(), create).await.expect("creates");
     let ino = created.reply.attr.expect("has attributes").ino();
     let uplink = || Uplink::slow(Default::default(), Duration::ZERO);
-    let start = |_| Machine::start(Link::new(&cluster, Session::open(&cluster)), uplink(), !one_in(4));
+    let start = |_| Machine::start(Link::new(&cluster, Session::open(&cluster)), uplink());
     let machines: Vec<_> = (0..1 + below(3)).map(start).collect();
     let kind = pick(&[LockKind::Flock, LockKind::Range]);
     dice::trace(format_args!("{kind:?} on {} machines", machines.len()));
+    let changes = Default::default();
     let program = |number: usize| Program {
         machine: &machines[number % machines.len()],
         owner: LockOwner::new(100 + number as u64),
@@ -55,10 +62,12 @@ pub async fn run() {
         ino,
         fh: None.into(),
         bytes: Default::default(),
+        changes: &changes,
     };
     let programs: Vec<_> = (0..machines.len() + below(2)).map(program).collect();
     for _ in 0..ROUNDS {
         let work = programs.iter().map(async |program| {
+            program.machine.client().sometimes_earn_directory().await;
             for _ in 0..below(7) {
                 dice::sleep(pick(&[0, 10, 30])).await;
                 program.step(&programs).await;
@@ -70,6 +79,8 @@ pub async fn run() {
         }
         timeout(HANGS_AFTER, compare(&judge, ino, &programs)).await.expect("a hang");
     }
+    sleep(OUTAGES_END_WITHIN).await;
+    changes.borrow().iter().for_each(|change| change.check(&judge));
 }
 
 async fn disturb(machines: &[Machine]) {
@@ -89,6 +100,10 @@ async fn disturb(machines: &[Machine]) {
                 machine.had_fault.set(true);
                 machine.link().current().expire(!one_in(4));
             }
+            _ if machine.client().has_writeback() => {
+                machine.hand_over_between_answers().await;
+                dice::trace(format_args!("machine {number} is handed over"));
+            }
             _ => {
                 machine.link().travel().await;
                 dice::trace(format_args!("machine {number} is handed over"));
@@ -103,6 +118,7 @@ async fn compare(judge: &Arc<Session>, ino: Ino, programs: &[Program<'_>]) {
     for program in programs {
         let link = program.machine.link();
         link.travel().await;
+        // It may wait for an owner that is cut off, until the leader takes the directory.
         Meta::from(link).query(&own_creds(), pb::GetattrQuery { ino: ino.get() }).await.expect("the outage is over");
     }
     sleep(SETTLES_WITHIN).await;

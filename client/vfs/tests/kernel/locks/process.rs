@@ -152,6 +152,18 @@ impl Process<'_> {
         .await
     }
 
+    /// Syncs the directory through a new descriptor.
+    pub async fn fsync_dir(&self) -> Result<()> {
+        let open = |vfs: Server, state: State| async move {
+            vfs.opendir(state.context(), Caller::ROOT, Ino::ROOT, Access::of_flags(libc::O_RDONLY)).await
+        };
+        let fh = self.call(Footprint { kind: Kind::Observes, ..in_root() }, open).await?;
+        let sync = |vfs: Server, state: State| async move { vfs.fsync_dir(state.context(), fh).await };
+        let synced = self.call(on(File { ino: Ino::ROOT, fh }, Kind::Observes), sync).await;
+        self.machine.vfs().releasedir(fh);
+        synced
+    }
+
     pub async fn rename(&self, from: &Bytes, to: &Bytes) -> Result<()> {
         let names = [from, to].map(|name| NameInDir { parent: Ino::ROOT, name: name.clone() });
         let rename = |vfs: Server, state: State| {

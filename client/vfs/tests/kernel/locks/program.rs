@@ -1,6 +1,7 @@
 //! A program that locks bytes of one file, and remembers what the results of its calls have told it.
 
-use super::machine::{Machine, Signal};
+use super::machine::{Machine, Signal, Standing};
+use crate::cluster::Session;
 use crate::dice::{self, below, one_in, pick};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
@@ -8,9 +9,10 @@ use holdfast_proto::limits::LOCK_LAST_BYTE;
 use holdfast_proto::range_lock::Mode;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::locks::{LockKind, LockRequest};
-use holdfast_vfs::{Access, Caller, Fh, LockOwner, SetattrRequest};
+use holdfast_vfs::{Access, Caller, Fh, LockOwner, RequestState, SetattrRequest, Vfs};
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -27,6 +29,38 @@ pub struct Byte {
     is_overtaken: bool,
 }
 
+/// What a program syncs after a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Synced {
+    File,
+    Dir,
+    Mount,
+    Nothing,
+}
+
+/// A change of the root's mtime that a program has tried.
+pub struct Change<'a> {
+    machine: &'a Machine,
+    /// The new mtime, which no other change has.
+    seconds: i64,
+    /// That of the machine when the change began.
+    standing: Standing,
+    /// Another program had got a lock that conflicts with one of this program.
+    is_overtaken: bool,
+    has_succeeded: bool,
+}
+
+impl Change<'_> {
+    /// Call it when the machine has had time to send everything.
+    pub fn check(&self, judge: &Session) {
+        let Change { machine, seconds, standing, is_overtaken, has_succeeded } = *self;
+        let is_done = judge.root_had_mtime(seconds);
+        assert!(!is_done || !is_overtaken, "a lost lock does not fence: the nodes have done change {seconds}");
+        let may_be_lost = machine.had_fault.get() && machine.may_have_lost_since(standing);
+        assert!(is_done || !has_succeeded || may_be_lost, "a needless loss: change {seconds}");
+    }
+}
+
 pub struct Program<'a> {
     pub machine: &'a Machine,
     pub owner: LockOwner,
@@ -34,6 +68,8 @@ pub struct Program<'a> {
     pub ino: Ino,
     pub fh: Cell<Option<Fh>>,
     pub bytes: RefCell<[Byte; BYTES]>,
+    /// Those of all programs.
+    pub changes: &'a RefCell<Vec<Change<'a>>>,
 }
 
 impl Program<'_> {
@@ -143,20 +179,70 @@ impl Program<'_> {
         }
     }
 
-    /// Changes another file, and syncs the locked one.
+    /// Changes the directory, and syncs the locked file. With `--writeback` it may sync something else, or nothing.
     pub async fn change(&self) -> Result<(), ClientError> {
-        let is_overtaken = self.bytes.borrow().iter().any(|byte| byte.is_overtaken);
-        let touch = SetattrRequest { mtime: Some(pb::SetTime { now: true, time: None }), ..Default::default() };
-        let result = self
-            .machine
+        let (machine, has_writeback) = (self.machine, self.machine.client().has_writeback());
+        let sync = if has_writeback {
+            pick(&[Synced::File, Synced::Dir, Synced::Mount, Synced::Nothing])
+        } else {
+            Synced::File
+        };
+        if sync == Synced::Dir {
+            return self.change_and_sync_dir().await;
+        }
+        let standing = machine.standing();
+        let seconds = self.touch_dir().await?;
+        match (sync, self.fh.get()) {
+            (Synced::File, Some(fh)) => {
+                machine.request(None, async |vfs, state| vfs.fsync(state.context(), fh).await).await?
+            }
+            (Synced::Mount, _) => machine.request(None, async |vfs, _| vfs.syncfs().await).await?,
+            _ => return Ok(()),
+        }
+        // Only the directory's own descriptors hear of a loss from before the sync.
+        let is_done = machine.link().current().root_had_mtime(seconds);
+        assert!(is_done || machine.may_have_lost_since(standing), "not durable: change {seconds} after {sync:?}");
+        Ok(())
+    }
+
+    /// Fails only if the change does. The sync may also report the loss of an earlier change.
+    async fn change_and_sync_dir(&self) -> Result<(), ClientError> {
+        let (machine, access) = (self.machine, Access::of_flags(libc::O_RDONLY));
+        let open = async |vfs: &Arc<Vfs>, state: &Arc<RequestState>| {
+            vfs.opendir(state.context(), Caller::ROOT, Ino::ROOT, access).await
+        };
+        let dir = machine.request(None, open).await?;
+        let touched = self.touch_dir().await;
+        if let Ok(seconds) = touched {
+            dice::sleep(pick(&[0, 0, 300])).await;
+            let synced = machine.request(None, async |vfs, state| vfs.fsync_dir(state.context(), dir).await).await;
+            dice::trace(format_args!("{} syncs the directory: {synced:?}", self.owner));
+            let is_done = machine.link().current().root_had_mtime(seconds);
+            assert!(is_done || synced.is_err(), "not durable: change {seconds} after an fsync of its directory");
+            assert!(synced.is_ok() || machine.had_fault.get(), "a needless error: {synced:?}");
+        }
+        machine.vfs().releasedir(dir);
+        touched.map(drop)
+    }
+
+    /// Gives the directory a new mtime, and returns its seconds.
+    async fn touch_dir(&self) -> Result<i64, ClientError> {
+        let (machine, number) = (self.machine, self.changes.borrow().len());
+        let (is_overtaken, seconds) = (self.bytes.borrow().iter().any(|byte| byte.is_overtaken), number as i64 + 1);
+        let change = Change { machine, seconds, standing: machine.standing(), is_overtaken, has_succeeded: false };
+        self.changes.borrow_mut().push(change);
+        let mtime = Some(pb::SetTime { now: false, time: Some(pb::TimeSpec { sec: seconds, nsec: 0 }) });
+        let touch = SetattrRequest { mtime, ..Default::default() };
+        let result = machine
             .request(None, async |vfs, state| {
                 vfs.setattr(state.context(), Caller::ROOT, Ino::ROOT, touch.clone()).await
             })
             .await;
-        dice::trace(format_args!("{} changes: {:?}", self.owner, result.as_ref().err()));
+        dice::trace(format_args!("{} makes change {seconds}: {:?}", self.owner, result.as_ref().err()));
         result?;
-        assert!(!is_overtaken, "a lost lock does not fence: {}", self.owner);
-        let Some(fh) = self.fh.get() else { return Ok(()) };
-        self.machine.request(None, async |vfs, state| vfs.fsync(state.context(), fh).await).await
+        self.changes.borrow_mut()[number].has_succeeded = true;
+        // `Change::check` judges what was answered ahead of the cluster.
+        assert!(!is_overtaken || machine.client().has_writeback(), "a lost lock does not fence: {}", self.owner);
+        Ok(seconds)
     }
 }
