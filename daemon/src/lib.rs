@@ -1,43 +1,9 @@
-//! What the programs metad and holdfast share: log lines, metrics, TLS errors in plain words, certificates, keys,
-//! the files of operators, man pages, units, and the status of nodes and volumes as JSON. Knows no rules of metadata.
+//! What the programs metad and holdfast share. Knows no rules of metadata.
 
-pub mod access_key;
-pub mod atomic_file;
-pub mod block_file;
-pub mod certificate;
-pub mod clusters;
-pub mod core_dump;
-pub mod counted;
-pub mod env_file;
-pub mod environment;
-pub mod findings;
-pub mod gateway_name;
-pub mod journal;
-pub mod key_file;
-pub mod key_ring;
-pub mod listen;
-pub mod local_user;
-pub mod log_limit;
-pub mod log_queue;
-pub mod machine;
-#[cfg(feature = "manual")]
-pub mod manual;
-pub mod memory;
-pub mod metrics;
+pub mod credentials;
+pub mod files;
+pub mod logging;
 pub mod net;
-pub mod nodes;
-pub mod pem_file;
-pub mod pool;
-pub mod printable;
-pub mod random;
-pub mod resources;
-pub mod secret;
-pub mod show;
-pub mod sickness;
-pub mod signals;
-pub mod suspend;
-pub mod task;
-pub mod text_file;
-pub mod tls;
-pub mod token;
-pub mod units;
+pub mod process;
+pub mod status;
+pub mod text;

@@ -4,7 +4,7 @@
 use crate::keys;
 use bytes::Bytes;
 use holdfast_blocks::codec::base64;
-use holdfast_daemon::text_file;
+use holdfast_daemon::files::text_file;
 use holdfast_vfs::Caller;
 use s3s::auth::SecretKey;
 use serde::Deserialize;

@@ -7,7 +7,7 @@ use crate::tree::{Tree, session_of_temporary};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::machine;
+use holdfast_daemon::process::machine;
 use holdfast_meta::url::CLUSTER_ENV;
 use std::collections::BTreeSet;
 use std::pin::pin;

@@ -8,7 +8,7 @@ use crate::tree::{CALLER, Tree, UMASK, fresh_name, place};
 use bytes::{Buf, Bytes};
 use holdfast_common::error::ClientError;
 use holdfast_common::{HasIno, Ino};
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_meta::MetaApi;
 use holdfast_proto::{FsErrno, pb};
 use holdfast_vfs::locks::{LockKind, LockRequest};

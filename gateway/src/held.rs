@@ -3,7 +3,7 @@
 
 use crate::http::plain;
 use bytes::Bytes;
-use holdfast_daemon::memory;
+use holdfast_daemon::process::memory;
 use hyper::body::{Body, Frame, SizeHint};
 use hyper::{Response, StatusCode};
 use std::io;

@@ -13,7 +13,7 @@ use crate::tree::Tree;
 use clap::{ArgAction, CommandFactory, Parser};
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::{ClientError, Context, Failed};
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_flags::cache::{CacheFlags, RateFlags};
 use holdfast_flags::group::GroupFlags;
 use holdfast_flags::past::PastFlags;
@@ -120,34 +120,34 @@ pub fn main() -> ExitCode {
     if let Some(dir) = &args.manual {
         return write_manual(dir);
     }
-    holdfast_daemon::journal::never_block();
+    holdfast_daemon::logging::journal::never_block();
     logging::init(None);
-    let runtime = holdfast_daemon::task::start_runtime(
+    let runtime = holdfast_daemon::process::task::start_runtime(
         tokio::runtime::Builder::new_multi_thread().thread_stack_size(STACK_BYTES),
     );
     let runtime = runtime.context("cannot start threads").map_err(ClientError::from);
     match runtime.and_then(|runtime| runtime.block_on(run(args))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            holdfast_daemon::journal::print_error(&format!("holdfast gateway: {error}"));
+            holdfast_daemon::logging::journal::print_error(&format!("holdfast gateway: {error}"));
             ExitCode::from(error.exit_code())
         }
     }
 }
 
 fn write_manual(dir: &std::path::Path) -> ExitCode {
-    let write = |name| holdfast_daemon::manual::write(Args::command().name(name), dir);
+    let write = |name| holdfast_daemon::process::manual::write(Args::command().name(name), dir);
     let Err(error) = ["holdfast-gateway", "holdfast-webdav"].into_iter().try_for_each(write) else {
         return ExitCode::SUCCESS;
     };
-    holdfast_daemon::journal::print_error(&format!("holdfast gateway: {}: {error}", dir.display()));
+    holdfast_daemon::logging::journal::print_error(&format!("holdfast gateway: {}: {error}", dir.display()));
     ExitCode::FAILURE
 }
 
 /// ":9000" means all addresses, as with JuiceFS.
 async fn resolve(address: &str) -> Result<Vec<SocketAddr>, Failed> {
     let host = if address.starts_with(':') { "0.0.0.0" } else { "" };
-    let found = lookup_host(holdfast_daemon::listen::usable(&format!("{host}{address}"))).await;
+    let found = lookup_host(holdfast_daemon::net::listen::usable(&format!("{host}{address}"))).await;
     Ok(found.context(format_args!("cannot listen on {address}"))?.collect())
 }
 
@@ -186,7 +186,7 @@ async fn run(args: Args) -> Result<(), ClientError> {
         let rule = "give --bucket-name 3 to 63 small letters, digits, dots and hyphens";
         return Err(ClientError::Usage(format!("S3 allows no bucket \"{bucket}\": {rule}")));
     }
-    let shown = holdfast_daemon::gateway_name::of(kind, address);
+    let shown = holdfast_daemon::credentials::gateway_name::of(kind, address);
     let mut setup = Setup::new(config, &name, &shown, Purpose::Files);
     (setup.key, setup.vfs.read_only) = (KeyFile::or_variable(args.encrypt_key.as_deref()), args.read_only);
     args.cache.without_mount(&name)?.apply(&mut setup)?;
@@ -197,7 +197,7 @@ async fn run(args: Args) -> Result<(), ClientError> {
     if let Some(address) = &args.metrics {
         metrics::install(&name, &shown)?;
         let listener = listen(address, &resolve(address).await?).await?;
-        task::spawn(holdfast_daemon::metrics::serve(listener, || async { holdfast_common::metrics::text() }));
+        task::spawn(holdfast_daemon::process::metrics::serve(listener, || async { holdfast_common::metrics::text() }));
     }
     let tree = Arc::new(Tree::open(setup).await?);
     let protocol = match args.webdav {

@@ -3,8 +3,9 @@
 use crate::accounts::{self, Account, Accounts};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::pem_file::{self, Wanted};
-use holdfast_daemon::{environment, key_file};
+use holdfast_daemon::files::key_file;
+use holdfast_daemon::files::pem_file::{self, Wanted};
+use holdfast_daemon::process::environment;
 use parking_lot::RwLock;
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject;

@@ -11,7 +11,7 @@ use crate::held::{Held, READ_BYTES_MAX};
 use crate::metrics::CONNECTIONS;
 use crate::secrets::Secrets;
 use crate::tree::Tree;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use hyper::server::conn::http1;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};

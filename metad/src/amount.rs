@@ -1,6 +1,6 @@
 //! Pure: amounts in the configuration file: a number, or a text with a unit, such as "10G" and "30s".
 
-use holdfast_daemon::units;
+use holdfast_daemon::text::units;
 use serde::de::{Deserializer, Error, Visitor};
 use std::fmt;
 

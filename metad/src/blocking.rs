@@ -1,7 +1,7 @@
 //! Runs work that waits for a disk on threads of its own, so that it delays no heartbeat. A simulated run has one
 //! thread only and must repeat exactly: there the work runs in place, after a delay that the run chooses.
 
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use std::cell::Cell;
 use std::io;
 use std::time::Duration;

@@ -6,8 +6,9 @@ mod verifier;
 
 use crate::error::MetadError;
 use callers::Callers;
-use holdfast_daemon::pem_file::{self, Wanted};
-use holdfast_daemon::{certificate, tls};
+use holdfast_daemon::credentials::certificate;
+use holdfast_daemon::files::pem_file::{self, Wanted};
+use holdfast_daemon::net::tls;
 use parking_lot::RwLock;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
@@ -56,7 +57,7 @@ struct Loaded {
 fn read(what: &'static str, path: &Path, wanted: Wanted) -> Result<Vec<u8>, MetadError> {
     pem_file::read(path, wanted).map(String::into_bytes).map_err(|source| MetadError::File {
         what,
-        path: holdfast_daemon::secret::shown(path).into(),
+        path: holdfast_daemon::credentials::secret::shown(path).into(),
         source,
     })
 }

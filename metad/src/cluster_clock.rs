@@ -63,7 +63,7 @@ impl ClusterClock {
     /// Starts with the time of `wall`, until most voters show another time.
     pub fn new(wall: Arc<dyn Clock>) -> ClusterClock {
         let origin_ns = AtomicI64::new(to_ns(wall.now()));
-        let process_id = holdfast_daemon::random::number();
+        let process_id = holdfast_daemon::process::random::number();
         ClusterClock { wall, started: Instant::now(), process_id, origin_ns, may_set_state: AtomicBool::new(false) }
     }
 

@@ -9,8 +9,8 @@ use crate::memory::{MEMORY_MIB_RANGE, Memory, default_mib};
 use crate::raft::node::timing::Timing;
 use crate::sealing::Sealing;
 use clap::Parser;
-use holdfast_daemon::text_file::{self, Mistake};
-use holdfast_daemon::units;
+use holdfast_daemon::files::text_file::{self, Mistake};
+use holdfast_daemon::text::units;
 use holdfast_proto::limits::SESSION_LEASE_MS;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -413,7 +413,7 @@ fn credential() -> Option<PathBuf> {
 
 fn memory(mib: Option<u64>) -> Result<Memory, MetadError> {
     let (least, most) = MEMORY_MIB_RANGE.into_inner();
-    match mib.unwrap_or_else(|| default_mib(holdfast_daemon::memory::limit())) {
+    match mib.unwrap_or_else(|| default_mib(holdfast_daemon::process::memory::limit())) {
         mib if MEMORY_MIB_RANGE.contains(&mib) => Ok(Memory(mib << 20)),
         mib => refuse(format!("memory-mib must be {least} to {most}, and is {mib}")),
     }

@@ -1,7 +1,7 @@
 //! Pure: finds a setting that stands in the wrong section of the configuration file. In TOML, a line that is appended
 //! belongs to the last section.
 
-use holdfast_daemon::text_file;
+use holdfast_daemon::files::text_file;
 use serde::Serialize;
 use toml::de::{DeTable, DeValue};
 

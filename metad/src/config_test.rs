@@ -32,7 +32,7 @@ fn the_memory_has_a_range_and_sizes_the_log_unless_that_is_set() {
             .map(|config| (config.memory.0 >> 20, config.checkpoint_log_bytes >> 20))
             .map_err(|error| error.one_line())
     };
-    assert_eq!(sizes(None, None), sizes(Some(default_mib(holdfast_daemon::memory::limit())), None));
+    assert_eq!(sizes(None, None), sizes(Some(default_mib(holdfast_daemon::process::memory::limit())), None));
     assert_eq!([0, 256 << 20, 1 << 30, 4 << 30, u64::MAX].map(default_mib), [256, 256, 768, 2048, 2048]);
     assert_eq!(sizes(Some(2048), None), Ok((2048, 64)));
     assert_eq!(sizes(Some(256), None), Ok((256, 8)));

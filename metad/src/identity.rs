@@ -11,7 +11,7 @@
 //! ```
 
 use crc_fast::CrcAlgorithm;
-use holdfast_daemon::random;
+use holdfast_daemon::process::random;
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::version::levels;
 use holdfast_rules::store::node_record::StoreId;

@@ -3,7 +3,7 @@
 
 use crate::memory::Memory;
 use crate::metrics::{MEMORY_LIMIT_BYTES, MEMORY_USED_BYTES};
-use holdfast_daemon::memory::{self, Usage};
+use holdfast_daemon::process::memory::{self, Usage};
 use std::time::{Duration, Instant};
 
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -1,6 +1,7 @@
 //! The names and descriptions of this node's metrics.
 
-use holdfast_daemon::{log_queue, metrics as recorder};
+use holdfast_daemon::logging::log_queue;
+use holdfast_daemon::process::metrics as recorder;
 use metrics_exporter_prometheus::{BuildError, PrometheusHandle};
 
 pub(crate) const WAL_FLUSH_SECONDS: &str = "holdfast_metad_wal_flush_seconds";

@@ -4,9 +4,10 @@ use crate::certificates::Certificates;
 use crate::config::{Config, Flags, LogFormat};
 use crate::error::MetadError;
 use clap::{CommandFactory, Parser};
-use holdfast_daemon::log_limit::LogLimit;
-use holdfast_daemon::printable::LogFields;
-use holdfast_daemon::{core_dump, environment, journal, manual, signals};
+use holdfast_daemon::logging::journal;
+use holdfast_daemon::logging::log_limit::LogLimit;
+use holdfast_daemon::process::{core_dump, environment, manual, signals};
+use holdfast_daemon::text::printable::LogFields;
 use std::process::ExitCode;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::layer::SubscriberExt;
@@ -78,7 +79,7 @@ fn run(flags: Flags) -> Result<(), MetadError> {
     crate::memory::share_one_arena();
     crate::priority::raise();
     keep_to_ourselves();
-    holdfast_daemon::resources::allow_all_descriptors();
+    holdfast_daemon::process::resources::allow_all_descriptors();
     install_tls()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(config.rpc_threads)

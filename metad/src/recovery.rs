@@ -6,7 +6,7 @@ use crate::config::Config;
 use crate::error::MetadError;
 use crate::identity::{ClusterId, Identity};
 use crate::raft::node::recovery::{Knowledge, Remains};
-use holdfast_daemon::random;
+use holdfast_daemon::process::random;
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::limits::BLOCK_BYTES_MIN;
 use holdfast_proto::ownership::SESSIONS_SKIPPED;

@@ -3,7 +3,7 @@
 //! plain credentials.
 
 use crate::error::MetadError;
-use holdfast_daemon::key_ring::{FALLBACK, KeyRing};
+use holdfast_daemon::credentials::key_ring::{FALLBACK, KeyRing};
 use holdfast_proto::pb::Storage;
 use std::path::{Path, PathBuf};
 

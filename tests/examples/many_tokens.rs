@@ -1,7 +1,7 @@
 //! `many_tokens COUNT` adds tokens that read the root of `$HOLDFAST_META`, for tests/bench/tokens.py.
 
 use futures::stream::{self, StreamExt, TryStreamExt};
-use holdfast_daemon::token::id_of;
+use holdfast_daemon::credentials::token::id_of;
 use holdfast_flags::tls::TlsFlags;
 use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use holdfast_admin::import::keys::Clashes;
 use holdfast_admin::import::pages;
 use holdfast_blocks::object::export::{Fingerprint, Mark, Seal};
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_proto::import::{check_key, names_in};
 use holdfast_proto::{Name, pb};
 use holdfast_rules::store::codec::Record;

@@ -3,7 +3,7 @@
 use crate::{play, scene};
 use bytes::Bytes;
 use holdfast_backups::store::{Backup, Backups, History};
-use holdfast_daemon::key_ring::KeyRing;
+use holdfast_daemon::credentials::key_ring::KeyRing;
 use holdfast_proto::pb;
 use holdfast_tests::gateway::Gateway;
 use holdfast_tests::scene::Scene;

@@ -10,7 +10,7 @@ use crate::volume::storage::prove;
 use holdfast_blocks::object::spelling::{unmarked, unsigned};
 use holdfast_blocks::replica::settings_in;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::access_key;
+use holdfast_daemon::credentials::access_key;
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::check_admin;
 use holdfast_meta::config::MetaConfig;

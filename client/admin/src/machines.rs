@@ -2,8 +2,8 @@
 
 use futures::future::LocalBoxFuture;
 use holdfast_common::error::ClientError;
-use holdfast_meta::config::MetaConfig;
 use holdfast_meta::admin::call_leader;
+use holdfast_meta::config::MetaConfig;
 use holdfast_proto::pb::{self, MachineChange, machines_client::MachinesClient};
 use holdfast_rules::store::machine_record;
 

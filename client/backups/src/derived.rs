@@ -13,7 +13,7 @@ use holdfast_blocks::codec::cipher::Cipher;
 use holdfast_blocks::codec::formats;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::key_ring::{self, KeyRing};
+use holdfast_daemon::credentials::key_ring::{self, KeyRing};
 use holdfast_proto::pb;
 
 /// Its name among the secrets, where it has 64 hex digits.

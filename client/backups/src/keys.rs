@@ -1,8 +1,8 @@
 //! Finds the keys that encrypt a volume's backups. A key of the operator comes before the derived one.
 
 use holdfast_common::error::ClientError;
-use holdfast_daemon::key_ring::{self, KeyRing};
-use holdfast_daemon::machine;
+use holdfast_daemon::credentials::key_ring::{self, KeyRing};
+use holdfast_daemon::process::machine;
 use holdfast_proto::pb;
 use std::path::Path;
 

@@ -5,7 +5,7 @@
 //! pieces of files by slice, and then read them side by side.
 
 use holdfast_common::error::{ClientError, with_causes};
-use holdfast_daemon::block_file;
+use holdfast_daemon::files::block_file;
 use holdfast_rules::apply::invariants::sorter::{self, Scratch, Sorter};
 use holdfast_rules::store::StoreError;
 use std::fs::File;

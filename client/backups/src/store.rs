@@ -34,7 +34,7 @@ use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::codec::sums::crc32c;
 use holdfast_blocks::object::{self, ObjectError, Store};
 use holdfast_common::error::{ClientError, Context};
-use holdfast_daemon::key_ring::KeyRing;
+use holdfast_daemon::credentials::key_ring::KeyRing;
 use holdfast_proto::pb;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,7 +3,7 @@
 //! A time without an offset is local. A time that could mean two moments is refused. Letter case does not matter.
 
 use holdfast_common::error::ClientError;
-use holdfast_daemon::units;
+use holdfast_daemon::text::units;
 use holdfast_proto::date::rfc3339;
 use jiff::Timestamp;
 use jiff::civil::{Date, DateTime, Time};

@@ -4,7 +4,7 @@
 use crate::Progress;
 use hdrhistogram::Histogram;
 use holdfast_common::error::{ClientError, Context, Failed};
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use nix::fcntl::{AtFlags, OFlag, openat, renameat};
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};
 use nix::sys::stat::{Mode, fstatat};

@@ -5,7 +5,7 @@ use crate::Progress;
 use hdrhistogram::Histogram;
 use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_common::random;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::cluster_status;
 use holdfast_meta::client::explain_volume;

@@ -15,7 +15,7 @@ use crate::staging::disk::DiskStage;
 use crate::staging::memory::MemoryStage;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;

@@ -13,5 +13,5 @@ pub mod uploads;
 pub mod wait;
 pub mod wildcard;
 
-pub use holdfast_daemon::{memory, random, suspend};
+pub use holdfast_daemon::process::{memory, random, suspend};
 pub use ino::{HasIno, Ino};

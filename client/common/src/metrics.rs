@@ -3,7 +3,8 @@
 
 use crate::error::{ClientError, Context};
 use crate::wait::Awaited;
-use holdfast_daemon::{log_queue, metrics as recorder};
+use holdfast_daemon::logging::log_queue;
+use holdfast_daemon::process::metrics as recorder;
 use metrics_exporter_prometheus::PrometheusHandle;
 use std::sync::OnceLock;
 use std::time::Duration;

@@ -10,7 +10,7 @@
 //! ```
 
 use holdfast_common::error::ClientError;
-use holdfast_daemon::atomic_file;
+use holdfast_daemon::files::atomic_file;
 use holdfast_fuse::table::{self, MountEntry};
 use holdfast_vfs::Device;
 use nix::fcntl::{Flock, FlockArg};

@@ -11,7 +11,7 @@ use crate::page_bases::PageBases;
 use bytes::Bytes;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_notes::kinds::{self, COMMIT, KeptBlock, KeptFile, KeptUpload};
 use holdfast_notes::{Edit, Found, Key, Parcel};
 use holdfast_proto::bugs::{Bug, planted};

@@ -11,7 +11,7 @@ use holdfast_blocks::cache::disk::DiskCache;
 use holdfast_blocks::read::{Bet, Blocks, Manner, Parts, Prefetches};
 use holdfast_common::Ino;
 use holdfast_common::lru::Lru;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_meta::{Meta, own_creds};
 use holdfast_proto::pb;
 use parking_lot::Mutex;

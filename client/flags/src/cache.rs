@@ -4,7 +4,7 @@ use crate::cache_dirs;
 use crate::size;
 use crate::values::seconds;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::units;
+use holdfast_daemon::text::units;
 use holdfast_volume::layers::{DiskSetup, Setup};
 use std::path::PathBuf;
 

@@ -3,7 +3,7 @@
 
 use holdfast_common::error::ClientError;
 use holdfast_common::wildcard::Wildcard;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_fuse::table;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;

@@ -18,7 +18,8 @@ pub mod values;
 
 use clap::Parser;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::{journal, signals};
+use holdfast_daemon::logging::journal;
+use holdfast_daemon::process::signals;
 use holdfast_fuse::keeper;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::url::MetaUrl;

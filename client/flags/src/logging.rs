@@ -2,10 +2,10 @@
 //! `debug` or `holdfast_meta=trace`. Only the thread of a file's queue writes to it.
 
 use holdfast_common::error::{ClientError, Context};
-use holdfast_daemon::journal;
-use holdfast_daemon::log_limit::LogLimit;
-use holdfast_daemon::log_queue::{LineKind, LogQueue};
-use holdfast_daemon::printable::{AsPrintable, LogFields};
+use holdfast_daemon::logging::journal;
+use holdfast_daemon::logging::log_limit::LogLimit;
+use holdfast_daemon::logging::log_queue::{LineKind, LogQueue};
+use holdfast_daemon::text::printable::{AsPrintable, LogFields};
 use parking_lot::Mutex;
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, Write};

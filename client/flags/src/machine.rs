@@ -2,10 +2,10 @@
 
 /// Sets the variables that the environment lacks. Call this while the process has only one thread.
 pub fn load() {
-    holdfast_daemon::machine::load();
+    holdfast_daemon::process::machine::load();
 }
 
 /// What the file says of a variable now.
 pub fn setting(name: &str) -> Option<String> {
-    holdfast_daemon::machine::setting(name)
+    holdfast_daemon::process::machine::setting(name)
 }

@@ -1,8 +1,9 @@
 //! Paths of this machine where a command wants a volume, or a path in one.
 
 use holdfast_common::error::ClientError;
-use holdfast_daemon::printable::AsPrintable;
-use holdfast_daemon::{journal, machine};
+use holdfast_daemon::logging::journal;
+use holdfast_daemon::process::machine;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_fuse::table;
 use holdfast_meta::url::MetaUrl;
 use holdfast_proto::limits::volume_name_ok;

@@ -1,6 +1,6 @@
 //! Pure: shows sizes, and parses those of volumes and directories.
 
-pub use holdfast_daemon::units::{show_size as show, size as parse};
+pub use holdfast_daemon::text::units::{show_size as show, size as parse};
 
 /// Less cannot be the capacity of a volume or directory, in bytes.
 const CAPACITY_MIN: u64 = 1 << 20;

@@ -1,7 +1,7 @@
 //! The mount table (/proc/self/mountinfo).
 
 use holdfast_common::error::{ClientError, Context, Failed};
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_vfs::process::mounts::unescape;
 use holdfast_vfs::{Device, process};
 use std::path::{Path, PathBuf};

@@ -69,7 +69,8 @@ impl Reader {
 fn pass_over(peer: &Peer, error: &std::io::Error) {
     metrics::counter!(GROUP_FAILURES).increment(1);
     let Some(rest) = peer.failed() else { return };
-    let tls = holdfast_daemon::tls::find(error).map(|error| holdfast_daemon::tls::explain(&error, "this client"));
+    let tls =
+        holdfast_daemon::net::tls::find(error).map(|error| holdfast_daemon::net::tls::explain(&error, "this client"));
     let why = tls.map_or_else(|| error.to_string(), |why| format!("it {why}"));
     tracing::warn!(member = peer.member.address, ?rest, "passing over a member of the cache group: {why}");
 }

@@ -3,7 +3,7 @@
 
 use crate::placement::Placement;
 use holdfast_blocks::keys::BlockName;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_meta::{MetaClient, own_creds};
 use holdfast_proto::pb::{self, group_query::About};
 use parking_lot::Mutex;

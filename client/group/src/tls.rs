@@ -1,7 +1,7 @@
 //! Mutual TLS between readers and members, with the certificate that the client shows to the cluster. A member is known
 //! by its identity, not by a host name: its certificate has none, so it cannot pass for a node.
 
-use holdfast_daemon::certificate::{Identity, key_id};
+use holdfast_daemon::credentials::certificate::{Identity, key_id};
 use holdfast_meta::config::TlsConfig;
 use holdfast_meta::transport::any_name::AnyName;
 use parking_lot::Mutex;

@@ -1,7 +1,7 @@
 //! Tells the leader the results of periodic checks, and asks it for the lease of `holdfast upkeep`.
 
-use crate::config::MetaConfig;
 use crate::admin::call_leader;
+use crate::config::MetaConfig;
 use holdfast_common::error::ClientError;
 use holdfast_proto::checks::TEXT_BYTES_MAX;
 use holdfast_proto::pb::{self, checks_client::ChecksClient};

@@ -31,7 +31,7 @@ use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_common::uploads::Uploads;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_notes::Notes;
 use holdfast_proto::lease::covering;
 use holdfast_proto::op::{ask_name, op_name};

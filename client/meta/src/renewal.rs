@@ -4,9 +4,11 @@
 use crate::config::{MetaConfig, TlsConfig};
 use crate::transport::channel::{self, AttachError};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::pem_file::{self, Wanted};
-use holdfast_daemon::task;
-use holdfast_daemon::{certificate, random, tls};
+use holdfast_daemon::credentials::certificate;
+use holdfast_daemon::files::pem_file::{self, Wanted};
+use holdfast_daemon::net::tls;
+use holdfast_daemon::process::random;
+use holdfast_daemon::process::task;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use std::ffi::OsStr;
@@ -31,7 +33,7 @@ static MARK: LazyLock<String> = LazyLock::new(|| format!("{:032x}", u128::from_l
 /// Usage, if one cannot be read.
 pub fn load(ca: &Path, cert: &Path, key: &Path) -> Result<TlsConfig, ClientError> {
     let read = |path: &Path, wanted| {
-        let name = holdfast_daemon::secret::shown(path);
+        let name = holdfast_daemon::credentials::secret::shown(path);
         let unreadable = |error| ClientError::Usage(format!("cannot read the TLS file {name}: {error}"));
         pem_file::read(path, wanted).map(String::into_bytes).map_err(unreadable)
     };

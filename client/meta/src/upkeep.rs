@@ -1,11 +1,11 @@
 //! Calls to the leader for fsck, gc, backup and restore, as plain gRPC. They are retried while the leader changes, or
 //! is busy with another such call.
 
-use crate::config::MetaConfig;
 use crate::admin::Leader;
+use crate::config::MetaConfig;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_proto::limits::{GARBAGE_SLICES_MAX, UPKEEP_MESSAGE_BYTES_MAX};
 use holdfast_proto::pb;
 use holdfast_proto::pb::upkeep_client::UpkeepClient;

@@ -85,7 +85,7 @@ impl FromStr for MetaUrl {
         if text.contains(crate::token::PREFIX) {
             return Err(usage("META is a token: write it into a file, and name that with --token-file".to_owned()));
         }
-        MetaUrl::read(text).map_err(|error| usage(holdfast_daemon::secret::hide(text, &error.to_string())))
+        MetaUrl::read(text).map_err(|error| usage(holdfast_daemon::credentials::secret::hide(text, &error.to_string())))
     }
 }
 

@@ -59,7 +59,7 @@ pub async fn cluster_verify(
     let (deadline, meet_by) = (Instant::now() + timeout, Instant::now() + MEETING_MAX.min(timeout / 2));
     for lead in LEADS.iter().cycle() {
         let views = without_removed_nodes(cluster_status(config).await);
-        if let Some(strangers) = holdfast_daemon::clusters::strangers(&views) {
+        if let Some(strangers) = holdfast_daemon::status::clusters::strangers(&views) {
             return Err(ClientError::Failed(strangers));
         }
         let newest =

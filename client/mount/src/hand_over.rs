@@ -2,7 +2,7 @@
 //! leaves a parcel for the next process.
 
 use holdfast_common::error::{ClientError, Context};
-use holdfast_daemon::log_queue;
+use holdfast_daemon::logging::log_queue;
 use holdfast_fuse::keeper::channel::{Channel, Kind, Word};
 use holdfast_fuse::keeper::held::{self, Held, Role};
 use holdfast_fuse::mount::Mounted;

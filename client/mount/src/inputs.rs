@@ -10,8 +10,8 @@
 
 use crate::config::{self, Config, Paths};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::printable::AsPrintable;
-use holdfast_daemon::text_file;
+use holdfast_daemon::files::text_file;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_fuse::keeper::channel::Word;
 use holdfast_fuse::keeper::held::{self, Held};
 use holdfast_notes::Notes;

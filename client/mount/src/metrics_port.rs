@@ -41,7 +41,7 @@ pub(crate) async fn of_mount(
 
 /// Serves until the process ends.
 pub async fn serve(listener: TcpListener) {
-    holdfast_daemon::metrics::serve(listener, || async { metrics::text() }).await;
+    holdfast_daemon::process::metrics::serve(listener, || async { metrics::text() }).await;
 }
 
 #[cfg(test)]

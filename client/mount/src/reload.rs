@@ -5,7 +5,7 @@
 use crate::config::Command;
 use crate::inputs::Inputs;
 use holdfast_common::error::{ClientError, Context, Failed};
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_meta::MetaClient;
 use holdfast_volume::layers::limits::Limits;
 

@@ -2,8 +2,8 @@
 //! only when all data is saved, when `ending` gives up, or when it is killed because the next process has all data.
 //!
 //! A job may use all tasks that its cgroup allows. So the server starts a reserve of threads for each kind of blocking
-//! work before it mounts (`daemon/src/pool.rs`): for the kernel's pages, for the object store, and for the rest, such
-//! as the disk cache, DNS and `/proc`. A pool grows while the system allows it, and shrinks after 5 s. Use
+//! work before it mounts (`daemon/src/process/pool.rs`): for the kernel's pages, for the object store, and for the
+//! rest, such as the disk cache, DNS and `/proc`. A pool grows while the system allows it, and shrinks after 5 s. Use
 //! `task::spawn_blocking`, never `std::thread::spawn`, which panics if it fails. A remount and a take-over need new
 //! tasks.
 
@@ -18,9 +18,10 @@ use crate::reload::Reload;
 use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_common::metrics;
 use holdfast_common::wait::{Awaited, Wait};
-use holdfast_daemon::printable::AsPrintable;
-use holdfast_daemon::task;
-use holdfast_daemon::{core_dump, log_queue};
+use holdfast_daemon::logging::log_queue;
+use holdfast_daemon::process::core_dump;
+use holdfast_daemon::process::task;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_fuse::adapter::drive::Runtimes;
 use holdfast_fuse::keeper;
 use holdfast_fuse::keeper::channel::{Kind, Word};

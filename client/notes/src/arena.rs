@@ -7,7 +7,7 @@
 //! Large blocks get huge pages by `MADV_COLLAPSE`, because most kernels give shared memory none by themselves.
 
 use bytes::Bytes;
-use holdfast_daemon::memory;
+use holdfast_daemon::process::memory;
 use memmap2::{MmapMut, MmapOptions, MmapRaw};
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::libc;

@@ -7,7 +7,7 @@ use holdfast_bench::boxed;
 use holdfast_bench::fleet::{Options, Scene};
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::units;
+use holdfast_daemon::text::units;
 use holdfast_volume::layers::{Purpose, Setup};
 use serde_json::{Map, Value, json};
 use std::path::PathBuf;
@@ -54,7 +54,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     config.tls.iter_mut().for_each(holdfast_meta::renewal::forget_paths);
     let mut setup = Setup::new(config, url.volume()?, "bench-fleet", Purpose::Files);
     setup.key = KeyFile::or_variable(args.encrypt_key.as_deref());
-    holdfast_daemon::resources::allow_all_descriptors();
+    holdfast_daemon::process::resources::allow_all_descriptors();
     if args.worker {
         return block_on(boxed::work_in_fleet(setup, tokio::io::stdin(), tokio::io::stdout()))
             .map(|()| ExitCode::SUCCESS);

@@ -6,7 +6,7 @@ use comfy_table::{CellAlignment, Table, presets};
 use holdfast_bench::boxed;
 use holdfast_bench::metadata::{LISTED_COUNT, Options, Replicas, Row};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::units;
+use holdfast_daemon::text::units;
 use serde_json::{Value, json};
 use std::process::ExitCode;
 

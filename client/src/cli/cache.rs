@@ -7,7 +7,7 @@ use super::stop::Stop;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::{ClientError, Context};
 use holdfast_common::metrics;
-use holdfast_daemon::{resources, task};
+use holdfast_daemon::process::{resources, task};
 use holdfast_group::member::{Member, Offer, id};
 use holdfast_mount::metrics_port;
 use holdfast_proto::{FsErrno, limits};
@@ -99,7 +99,7 @@ pub fn run(Args { what: What::Serve(args) }: Args) -> Result<ExitCode, ClientErr
     // Other machines wait for this process, also when a job keeps all cores here busy. Only root may.
     // SAFETY: changes the priority of this thread, which later ones inherit.
     unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICE) };
-    let runtime = holdfast_daemon::task::start_runtime(&mut tokio::runtime::Builder::new_multi_thread());
+    let runtime = holdfast_daemon::process::task::start_runtime(&mut tokio::runtime::Builder::new_multi_thread());
     let runtime = runtime.context("cannot start threads")?;
     let served = runtime.block_on(serve(args));
     runtime.shutdown_background();

@@ -9,7 +9,7 @@ use holdfast_common::schedule::{AUTOMATIC, Label};
 use holdfast_csi::controller::{self, ApiAccess, Requests, Schedule};
 use holdfast_csi::keeper::{self, Readiness};
 use holdfast_csi::{TlsFiles, node, unused};
-use holdfast_daemon::units;
+use holdfast_daemon::text::units;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;

@@ -7,7 +7,7 @@ use super::{ClusterFlags, block_on, host};
 use holdfast_admin::install::Layout;
 use holdfast_admin::tree::Tree;
 use holdfast_common::error::{ClientError, Context};
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_flags::mount_point;
 use holdfast_fuse::control;
 use holdfast_fuse::table;

@@ -2,7 +2,7 @@
 //! need it, and it is large.
 
 use holdfast_common::error::{ClientError, Failed};
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;

@@ -2,8 +2,8 @@
 
 use clap::CommandFactory;
 use holdfast_common::error::{ClientError, Context};
-use holdfast_daemon::manual;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::process::manual;
+use holdfast_daemon::text::printable::AsPrintable;
 use std::path::PathBuf;
 use std::process::ExitCode;
 

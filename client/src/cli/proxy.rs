@@ -9,8 +9,9 @@ use super::{ClusterFlags, block_on, cache};
 use holdfast_admin::install::{Service, fill_sandbox, sandbox_exceptions};
 use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_common::{memory, metrics};
-use holdfast_daemon::token::{PORT_DEFAULT, proxy_host, proxy_label};
-use holdfast_daemon::{core_dump, listen, resources, task};
+use holdfast_daemon::credentials::token::{PORT_DEFAULT, proxy_host, proxy_label};
+use holdfast_daemon::net::listen;
+use holdfast_daemon::process::{core_dump, resources, task};
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::renewal;
 use holdfast_mount::metrics_port;
@@ -74,7 +75,7 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     if let Err(error) = core_dump::forbid() {
         tracing::warn!(%error, "cannot turn off core dumps, which would contain secrets and file data");
     }
-    let runtime = holdfast_daemon::task::start_runtime(&mut tokio::runtime::Builder::new_multi_thread());
+    let runtime = holdfast_daemon::process::task::start_runtime(&mut tokio::runtime::Builder::new_multi_thread());
     let runtime = runtime.context("cannot start threads")?;
     let served = runtime.block_on(serve(args));
     runtime.shutdown_background();

@@ -3,7 +3,7 @@
 use super::print_line;
 use holdfast_admin::operator::{Operator, Stage};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::journal;
+use holdfast_daemon::logging::journal;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::time::Duration;

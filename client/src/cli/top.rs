@@ -3,8 +3,8 @@
 use crate::cli::{ClusterFlags, block_on, print_json, print_line};
 use comfy_table::{Table, presets};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::printable::AsPrintable;
-use holdfast_daemon::units::show_size;
+use holdfast_daemon::text::printable::AsPrintable;
+use holdfast_daemon::text::units::show_size;
 use holdfast_meta::admin;
 use holdfast_proto::pb::{ClientDelays, TopClient, TopReply, TopRequest};
 use serde_json::{Value, json};

@@ -3,9 +3,9 @@
 
 use holdfast_blocks::codec::key::KEY_VARIABLE;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::machine::{self, KEY_FILE_PREFIX};
-use holdfast_daemon::printable::AsPrintable;
-use holdfast_daemon::{env_file, text_file};
+use holdfast_daemon::files::{env_file, text_file};
+use holdfast_daemon::process::machine::{self, KEY_FILE_PREFIX};
+use holdfast_daemon::text::printable::AsPrintable;
 
 const BACKUP_VARIABLE: &str = "HOLDFAST_BACKUP_KEY";
 /// Names that differ from a right one by at most so many letters are misspelt.

@@ -62,7 +62,7 @@ impl Entry {
 
 /// Runs a recursive walk with enough descriptors and stack for the deepest tree.
 pub fn walk<T: Send>(work: impl FnOnce() -> T + Send) -> T {
-    holdfast_daemon::resources::allow_all_descriptors();
+    holdfast_daemon::process::resources::allow_all_descriptors();
     thread::scope(|scope| spawn(scope, work).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 

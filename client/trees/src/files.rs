@@ -2,7 +2,7 @@
 
 use crate::entry::{self, Entry};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_fuse::control;
 use nix::errno::Errno;
 use nix::unistd::{Whence, lseek};

@@ -5,7 +5,7 @@ use crate::entry::{self, Entry};
 use crate::files::{failed, is_passed_over, is_unserved};
 use crate::progress::Progress;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_fuse::control;
 use holdfast_proto::pb::{InfoReply, InfoRequest, TotalsQuery, TotalsReply};
 use std::cmp::Reverse;

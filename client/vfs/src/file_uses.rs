@@ -8,7 +8,7 @@ use crate::process::open_files::Inspector;
 use crate::process::{self, Status, tree};
 use crate::{Fh, LockOwner};
 use holdfast_common::Ino;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_proto::limits::FILE_USES_MAX;
 use holdfast_proto::pb;
 use std::collections::{BTreeMap, BTreeSet};

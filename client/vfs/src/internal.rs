@@ -10,7 +10,7 @@ use crate::ids::ANON_ID;
 use crate::{Access, Caller, Fh, Opened, process};
 use bytes::Bytes;
 use holdfast_common::Ino;
-use holdfast_daemon::{random, task};
+use holdfast_daemon::process::{random, task};
 use holdfast_notes::{Found, Notes, kinds};
 use holdfast_proto::{FsErrno, pb};
 use parking_lot::Mutex;

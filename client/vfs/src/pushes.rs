@@ -5,7 +5,7 @@ use crate::orphans::{ASK_KERNEL_EVERY, Holds};
 use crate::{Jobs, Vfs};
 use futures::future::BoxFuture;
 use holdfast_common::Ino;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_data::{Data, HasSession, SessionId};
 use holdfast_meta::Notice;
 use holdfast_proto::limits::BACKGROUND_BATCH_MAX;

@@ -6,7 +6,7 @@
 
 use crate::Fh;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_proto::{FsErrno, pb};
 use parking_lot::Mutex;
 use prost::Message;

@@ -2,8 +2,8 @@
 
 use holdfast_blocks::codec::key::KeyError;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::counted::counted;
-use holdfast_daemon::units::show_size;
+use holdfast_daemon::text::counted::counted;
+use holdfast_daemon::text::units::show_size;
 use holdfast_proto::FsErrno as Errno;
 use std::path::PathBuf;
 use std::{fmt, io};

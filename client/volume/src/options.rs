@@ -5,7 +5,7 @@ use crate::{Error, Past, Result};
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_blocks::group::GroupConfig;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::machine;
+use holdfast_daemon::process::machine;
 use holdfast_meta::config::{MetaConfig, ReadFrom, TlsConfig};
 use holdfast_meta::renewal;
 use holdfast_meta::token::Token;

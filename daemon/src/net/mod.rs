@@ -16,5 +16,8 @@
 
 mod addresses;
 pub mod dial;
+pub mod listen;
+pub mod local_user;
 pub mod resolver;
 pub mod timeout;
+pub mod tls;

@@ -2,7 +2,7 @@
 //! of a name waits. A name is a `host:port`, and has at most one lookup running.
 
 use super::addresses::Addresses;
-use crate::task;
+use crate::process::task;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;

@@ -9,7 +9,7 @@ use crate::object_info::{self, ObjectInfo};
 use crate::tree::or_none;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_proto::pb;
 use holdfast_vfs::permissions::R_OK;
 use hyper::header::{self, HeaderMap};

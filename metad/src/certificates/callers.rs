@@ -2,7 +2,7 @@
 //! Invariant: a connection with a revoked key is cut, whichever of the two came first.
 
 use futures::task::AtomicWaker;
-use holdfast_daemon::certificate::{self, Identity};
+use holdfast_daemon::credentials::certificate::{self, Identity};
 use holdfast_proto::pb;
 use holdfast_rules::store::{KvRead, machine_record, revocation_record};
 use parking_lot::Mutex;

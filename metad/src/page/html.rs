@@ -4,10 +4,10 @@ use super::facts::{Client, Facts, Volume};
 use super::markup::{NOTHING, bad, number, size, table, text, time, with_commands};
 use super::{plot, space};
 use crate::rpc::clients::activity::{SLOW, Slow};
-use holdfast_daemon::counted::counted;
-use holdfast_daemon::findings::{Finding, NotChecked, Severity};
-use holdfast_daemon::nodes::{self, NodeView};
-use holdfast_daemon::show::{CacheGroup, SessionKind, Settings, Status, Unsaved};
+use holdfast_daemon::status::findings::{Finding, NotChecked, Severity};
+use holdfast_daemon::status::nodes::{self, NodeView};
+use holdfast_daemon::status::show::{CacheGroup, SessionKind, Settings, Status, Unsaved};
+use holdfast_daemon::text::counted::counted;
 use maud::{DOCTYPE, Html, html};
 use std::cmp::Reverse;
 
@@ -325,7 +325,7 @@ fn slow(facts: &Facts) -> Html {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_daemon::findings::Kind;
+    use holdfast_daemon::status::findings::Kind;
 
     #[test]
     fn no_text_becomes_markup_but_commands_are_code() {

@@ -1,6 +1,6 @@
 //! Pure: the values and tables of the page as HTML. `html!` escapes every text, so a user's name can never be markup.
 
-use holdfast_daemon::units::show_size;
+use holdfast_daemon::text::units::show_size;
 use maud::{Html, html};
 
 /// The rows of one table. The JSON has all.

@@ -3,8 +3,8 @@
 
 use super::facts::Volume;
 use super::markup::{text, time, with_commands};
-use holdfast_daemon::show::{Share, Usage};
-use holdfast_daemon::units::show_size;
+use holdfast_daemon::status::show::{Share, Usage};
+use holdfast_daemon::text::units::show_size;
 use maud::{Html, html};
 
 /// So many volumes get a chart. The JSON has all.

@@ -4,7 +4,7 @@
 use super::freeing;
 use super::run::{WRITE_BACK_BYTES, write_back};
 use super::undo::interrupted;
-use holdfast_daemon::block_file;
+use holdfast_daemon::files::block_file;
 use holdfast_rules::apply::invariants::sorter::Scratch;
 use holdfast_rules::store::StoreError;
 use std::cell::{Cell, OnceCell};

@@ -13,7 +13,7 @@ use crate::store::read;
 use crate::store::records::{Dentry, Session, SessionDetails, Settings, Symlink};
 use crate::store::upkeep_record::Upkeep;
 use bytes::Bytes;
-use holdfast_daemon::token;
+use holdfast_daemon::credentials::token;
 use holdfast_proto::account::Account;
 use holdfast_proto::{ROOT_INO, pb, slice_id};
 use std::collections::BTreeSet;

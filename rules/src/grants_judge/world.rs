@@ -7,7 +7,7 @@ use crate::store::codec::Record;
 use crate::store::level_record::Level;
 use crate::store::{Batch, keys, read};
 use bytes::Bytes;
-use holdfast_daemon::token;
+use holdfast_daemon::credentials::token;
 use holdfast_proto::features::Feature;
 use holdfast_proto::pb::{self, mutation::Op};
 use holdfast_proto::version::levels;

@@ -4,7 +4,7 @@ use super::View;
 use crate::apply::context::Ruling;
 use crate::apply::sessions::access;
 use crate::store::{machine_record, read, revocation_record};
-use holdfast_daemon::certificate::Identity;
+use holdfast_daemon::credentials::certificate::Identity;
 use holdfast_proto::pb::GroupRight;
 use holdfast_proto::pb::group_query::About;
 use holdfast_proto::{FsErrno, ROOT_INO, limits, pb};

@@ -46,7 +46,7 @@ impl Walk {
     pub fn new(query: &pb::Query, ask: &pb::GuessQuery) -> Walk {
         Walk {
             session: (query.session, query.key),
-            is_of_token: holdfast_daemon::token::id_in(&query.identity).is_some(),
+            is_of_token: holdfast_daemon::credentials::token::id_in(&query.identity).is_some(),
             starts: ask.starts.iter().copied().collect(),
             queue: VecDeque::new(),
             seen: ask.starts.iter().map(|start| start.ino).chain(ask.known.iter().copied()).collect(),

@@ -3,7 +3,7 @@
 use super::codec::{Reader, Record, Writer};
 use super::keys::{self, kind};
 use super::{KvRead, StoreError, read, revocation_record};
-use holdfast_daemon::certificate::{Identity, Role};
+use holdfast_daemon::credentials::certificate::{Identity, Role};
 use holdfast_proto::pb;
 use prost::Message;
 use std::ops::ControlFlow;

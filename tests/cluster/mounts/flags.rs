@@ -1,6 +1,6 @@
 //! The flags of `holdfast mount` reach the layer that they are meant for, and have the defaults of the manual.
 
-use holdfast_daemon::memory::fitted;
+use holdfast_daemon::process::memory::fitted;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::url::MetaUrl;
 use holdfast_tests::admin::http_get;

@@ -125,7 +125,7 @@ fn more_programs_wait_for_one_lock_than_its_queue_has_places() {
     let meta = cluster.format("queue");
     let (here, there) = (Mount::start(&meta), Mount::start(&meta));
     write_alone(here.path("lock"), Vec::new());
-    holdfast_daemon::resources::allow_all_descriptors();
+    holdfast_daemon::process::resources::allow_all_descriptors();
     let (held, served) = (File::open(here.path("lock")).expect("opens"), AtomicUsize::new(0));
     held.lock().expect("locks");
     std::thread::scope(|scope| {

@@ -1,7 +1,7 @@
 //! An encrypted volume has encrypted backups. Their jobs need no key file, and their readers only the volume's.
 
 use holdfast_blocks::codec::key;
-use holdfast_daemon::key_ring::KeyRing;
+use holdfast_daemon::credentials::key_ring::KeyRing;
 use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::url::MetaUrl;

@@ -374,7 +374,8 @@ fn identities_salts_and_keys_come_from_the_kernel() {
             continue;
         }
         let draws = source.code().filter(|(_, line)| line.contains("rand::"));
-        complaints.extend(draws.map(|(number, _)| format!("{}:{number}: use holdfast_daemon::random", source.path)));
+        complaints
+            .extend(draws.map(|(number, _)| format!("{}:{number}: use holdfast_daemon::process::random", source.path)));
     }
     report(&complaints);
 }

@@ -1,8 +1,8 @@
 //! Reads the grants of a cluster, and begins to enforce them without locking out a client that is in use.
 
 use holdfast_common::error::ClientError;
-use holdfast_daemon::certificate::{Identity, Role};
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::credentials::certificate::{Identity, Role};
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::{Change, ask_leader, change};
 use holdfast_meta::config::MetaConfig;

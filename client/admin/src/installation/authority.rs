@@ -4,10 +4,10 @@ pub mod subject;
 
 use holdfast_common::error::{ClientError, Context, Failed};
 use holdfast_common::random;
-use holdfast_daemon::atomic_file;
-use holdfast_daemon::certificate::{self, Identity, Role};
-use holdfast_daemon::pem_file::{self, Wanted};
-use holdfast_daemon::token::proxy_host;
+use holdfast_daemon::credentials::certificate::{self, Identity, Role};
+use holdfast_daemon::credentials::token::proxy_host;
+use holdfast_daemon::files::atomic_file;
+use holdfast_daemon::files::pem_file::{self, Wanted};
 use holdfast_proto::date::civil;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,

@@ -20,7 +20,7 @@ use holdfast_blocks::keys::{BLOCKS_PREFIX, PREFIX, volume_prefix};
 use holdfast_blocks::object::{self, ObjectError};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
-use holdfast_daemon::key_ring::KeyRing;
+use holdfast_daemon::credentials::key_ring::KeyRing;
 use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
 use holdfast_proto::{FsErrno, pb};

@@ -17,7 +17,7 @@ use holdfast_blocks::keys;
 use holdfast_blocks::object::Object;
 use holdfast_blocks::{Bucket, Listed};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::findings::volume::has_upkeep;
+use holdfast_daemon::status::findings::volume::has_upkeep;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::{MetaApi, MetaClient};
 use holdfast_proto::ownership::Ownership;

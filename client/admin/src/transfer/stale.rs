@@ -7,7 +7,7 @@ use holdfast_blocks::imports::{REMEDY, open_source};
 use holdfast_blocks::object::ObjectError;
 use holdfast_blocks::object::source::Entry;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_meta::{MetaClient, own_creds};
 use holdfast_proto::{FsErrno, pb};
 use std::collections::{BTreeMap, HashMap, hash_map};

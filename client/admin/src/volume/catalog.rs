@@ -6,7 +6,7 @@ use holdfast_backups::store::{Backup, Backups};
 use holdfast_backups::survey::Survey;
 use holdfast_blocks::object::Cause;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::key_ring::KeyRing;
+use holdfast_daemon::credentials::key_ring::KeyRing;
 use holdfast_meta::MetaClient;
 use holdfast_proto::custody::{CATALOG_ENTRIES_MAX, PINS_MAX};
 use holdfast_proto::{FsErrno, pb};

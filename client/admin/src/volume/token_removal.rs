@@ -7,7 +7,7 @@ use crate::volume::tree::Tree;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_meta::own_creds;
 use holdfast_proto::{FsErrno, ROOT_INO, pb};
 use holdfast_rules::apply::trash;

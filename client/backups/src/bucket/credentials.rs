@@ -5,8 +5,10 @@ use crate::Operator;
 use holdfast_blocks::codec::formats;
 use holdfast_blocks::object::MACHINE;
 use holdfast_common::error::{ClientError, Context};
-use holdfast_daemon::env_file::{self, Setting};
-use holdfast_daemon::{environment, text_file, units};
+use holdfast_daemon::files::env_file::{self, Setting};
+use holdfast_daemon::files::text_file;
+use holdfast_daemon::process::environment;
+use holdfast_daemon::text::units;
 use holdfast_proto::pb;
 use std::path::{Path, PathBuf};
 

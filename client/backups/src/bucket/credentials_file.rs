@@ -2,8 +2,10 @@
 
 use super::key_exports;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::env_file::{self, Setting};
-use holdfast_daemon::{environment, key_file, secret, text_file};
+use holdfast_daemon::credentials::secret;
+use holdfast_daemon::files::env_file::{self, Setting};
+use holdfast_daemon::files::{key_file, text_file};
+use holdfast_daemon::process::environment;
 use std::path::Path;
 
 /// The settings of the file, or of one of its profiles.

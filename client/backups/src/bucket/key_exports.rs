@@ -1,7 +1,7 @@
 //! Pure: the CSV and JSON in which Amazon and MinIO hand out new keys, read as settings of AWS's variables.
 
 use csv::ReaderBuilder;
-use holdfast_daemon::env_file::Setting;
+use holdfast_daemon::files::env_file::Setting;
 use serde_json::Value;
 
 const ACCESS_KEY: &str = "AWS_ACCESS_KEY_ID";
@@ -90,7 +90,7 @@ fn cells(line: &str, separator: u8) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_daemon::env_file::value_of;
+    use holdfast_daemon::files::env_file::value_of;
 
     #[test]
     fn downloaded_keys_are_read_as_they_are() {

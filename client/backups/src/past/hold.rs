@@ -5,7 +5,7 @@ use crate::store::{Backups, HELD, MANIFEST};
 use crate::time;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::key_ring::KeyRing;
+use holdfast_daemon::credentials::key_ring::KeyRing;
 use holdfast_proto::custody::HOUR_S;
 use holdfast_proto::pb;
 use std::time::Duration;

@@ -11,7 +11,7 @@ use crate::store::{Backup, INDEX};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_common::error::{ClientError, Context};
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_rules::store::{StoreError, Visit};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};

@@ -3,7 +3,7 @@
 use super::*;
 use crate::changes::Changes;
 use crate::store::{Backups, History, Sequence};
-use holdfast_daemon::key_ring::KeyRing;
+use holdfast_daemon::credentials::key_ring::KeyRing;
 use holdfast_proto::pb;
 use holdfast_rules::store::codec::Record as _;
 use holdfast_rules::store::keys;

@@ -4,7 +4,7 @@
 use futures::{StreamExt, stream};
 use holdfast_common::error::ClientError;
 use holdfast_common::random;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_meta::MetaApi;
 use holdfast_vfs::Jobs;
 use holdfast_volume::Volume;

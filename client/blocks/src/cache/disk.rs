@@ -23,7 +23,7 @@ use directory::{CacheDir, Wanted};
 use entry::{Layout, Slots};
 use holdfast_common::memory;
 use holdfast_common::metrics::{DISK_HITS, DISK_MISSES};
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, ErrorKind};
 use std::ops::Range;

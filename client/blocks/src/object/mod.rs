@@ -6,7 +6,7 @@
 //! `source`, `export` and `checks`. `http/classify.rs` says what each answer of a store means.
 
 use bytes::Bytes;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use std::ops::Range;
 
 mod backend;

@@ -15,7 +15,7 @@ use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
 use holdfast_common::memory;
 use holdfast_common::metrics::{AHEAD_BYTES, AHEAD_HELD, AHEAD_USED, AHEAD_WASTED, CACHE_HITS, CACHE_MISSES};
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use parking_lot::Mutex;
 use std::ops::Range;
 use std::sync::{Arc, Weak};

@@ -12,7 +12,7 @@ use futures::future::{BoxFuture, Shared};
 use holdfast_common::error::ClientError;
 use holdfast_common::memory;
 use holdfast_common::metrics::{CACHE_HITS, CACHE_MISSES};
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_proto::limits::BLOCK_BYTES_MAX;
 use parking_lot::Mutex;
 use std::collections::HashMap;

@@ -28,7 +28,7 @@ use directory::StageDir;
 pub use directory::Staged;
 use holdfast_common::loss_queue::LossQueue;
 use holdfast_common::metrics;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::pb::LossCause;
 use parking_lot::Mutex;

@@ -14,7 +14,7 @@ use crate::object::{Body, ObjectError};
 use bytes::Bytes;
 use holdfast_common::memory;
 use holdfast_common::uploads::Uploads;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_notes::{Found, Key, Notes, Parcel, kinds};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};

@@ -15,7 +15,7 @@ use crate::DRIVER;
 use crate::spec::volume_capability::access_mode::Mode;
 use crate::spec::volume_capability::{AccessMode, AccessType, MountVolume};
 use crate::spec::{CapacityRange, CreateVolumeRequest, VolumeCapability};
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_proto::date::rfc3339;
 use serde_json::json;
 use std::collections::HashMap;

@@ -57,7 +57,7 @@ fn renewed_files(authority: &Authority, secret: &Secret) -> Result<BTreeMap<Stri
 mod tests {
     use super::*;
     use holdfast_admin::authority::read;
-    use holdfast_daemon::certificate::{self, Identity, Role};
+    use holdfast_daemon::credentials::certificate::{self, Identity, Role};
     use std::fs;
 
     #[test]

@@ -1,6 +1,6 @@
 //! Turns: one call at a time makes or deletes a volume or snapshot, and none deletes what another one copies.
 
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use tonic::Status;

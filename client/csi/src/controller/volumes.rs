@@ -9,7 +9,7 @@ use crate::volume_id::VolumeId;
 use futures::future::BoxFuture;
 use holdfast_admin::tree::Tree;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::clusters::strangers;
+use holdfast_daemon::status::clusters::strangers;
 use holdfast_meta::admin::cluster_status;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::url::MetaUrl;

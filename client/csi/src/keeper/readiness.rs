@@ -8,7 +8,7 @@ use crate::mounts::{Entry, Mounts};
 use crate::spares::Holder;
 use holdfast_common::error::{ClientError, Context};
 use holdfast_common::metrics;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_meta::admin::{cluster_overview, leader_of, no_leader};
 use holdfast_meta::config::MetaConfig;
 use std::cell::Cell;

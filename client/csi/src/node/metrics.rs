@@ -4,7 +4,8 @@
 use super::machine::drop_descriptors;
 use crate::mounts::Mounts;
 use holdfast_common::error::{ClientError, Context};
-use holdfast_daemon::{listen, metrics, task};
+use holdfast_daemon::net::listen;
+use holdfast_daemon::process::{metrics, task};
 use holdfast_fuse::control;
 use parking_lot::Mutex;
 use std::collections::HashSet;

@@ -23,7 +23,7 @@ use crate::uploader::Uploader;
 use futures::future::BoxFuture;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_meta::cancellation::Cancellation;
 use holdfast_meta::{Meta, MutationContext, own_creds};
 use holdfast_notes::kinds::COMMIT;

@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_blocks::read::Block;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_meta::Meta;
 use holdfast_proto::features::Feature;
 use parking_lot::Mutex;

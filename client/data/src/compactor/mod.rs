@@ -32,7 +32,7 @@ use effort::{ASKED, AT_REST, EAGER, Effort};
 use holdfast_blocks::read::Manner;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_meta::{Meta, own_creds};
 use holdfast_proto::limits::{CHUNK_BYTES, PACK_PIECES_MAX};
 use holdfast_proto::packing::small_hole;

@@ -7,7 +7,7 @@ use super::Flusher;
 use crate::file_state::FileState;
 use crate::inode::Inode;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_proto::pb;
 use parking_lot::Mutex;
 use std::sync::Arc;

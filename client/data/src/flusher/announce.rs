@@ -7,7 +7,7 @@ use super::Flusher;
 use crate::file_state::Announcement;
 use crate::inode::Inode;
 use crate::session_id::SessionId;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_meta::own_creds;
 use holdfast_proto::pb;
 use std::sync::Arc;

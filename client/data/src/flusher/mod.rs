@@ -28,7 +28,7 @@ use ahead::FlushAhead;
 use futures::future::join_all;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_meta::Meta;
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::{FsErrno, pb};

@@ -7,7 +7,7 @@ use crate::inode::Inode;
 use crate::open_file::OpenFile;
 use crate::shortage::is_final;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_meta::own_creds;
 use holdfast_proto::{FsErrno, pb};
 use std::sync::Arc;

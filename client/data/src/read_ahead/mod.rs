@@ -19,7 +19,7 @@ use crate::read_plan::Span;
 use holdfast_blocks::codec::sums::PART_BYTES;
 use holdfast_blocks::read::{Blocks, Manner};
 use holdfast_common::Ino;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use parking_lot::Mutex;
 use planner::{Bounds, File, Planner};
 use std::ops::Range;

@@ -9,7 +9,7 @@ use super::reply::InoMap;
 use fuser::{INodeNo, InitFlags, Notifier};
 use futures::future::BoxFuture;
 use holdfast_common::Ino;
-use holdfast_daemon::pool::Pool;
+use holdfast_daemon::process::pool::Pool;
 use holdfast_vfs::{Agent, KernelCache, KernelUse, LastByte, linux};
 use nix::errno::Errno;
 use std::ffi::OsString;

@@ -1,6 +1,6 @@
 //! Threads for calls that may wait in the kernel for a reply of this mount.
 
-use holdfast_daemon::pool::{Pool, PoolConfig};
+use holdfast_daemon::process::pool::{Pool, PoolConfig};
 use std::io;
 
 /// The keeper knows these threads and their children by this name.

@@ -17,7 +17,7 @@ use crate::mount::{checks, guard, hand_over, process, verdict};
 use channel::{Channel, Kind, Word};
 use held::{Held, Role};
 use holdfast_common::error::{ClientError, Context};
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_vfs::Device;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::prctl;

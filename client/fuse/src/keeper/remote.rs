@@ -6,7 +6,7 @@ use crate::control;
 use crate::mount::{ask, hand_over, verdict};
 use crate::table;
 use holdfast_common::error::{ClientError, Context, Failed};
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::ffi::OsStrExt;

@@ -5,7 +5,7 @@ use super::held::Held;
 use crate::adapter::notify;
 use crate::mount::process::is_alive;
 use holdfast_common::error::{ClientError, Context};
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_vfs::process::{Status, has_own_proc, program_file, threads_of};
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::signal::{Signal, kill};

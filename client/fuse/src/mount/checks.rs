@@ -5,7 +5,7 @@ use super::table::{MountEntry, find, is_dead_mount, read, resolve};
 use super::turn::{self, Turn};
 use crate::control;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use std::fs::OpenOptions;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};

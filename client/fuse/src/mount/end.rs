@@ -3,7 +3,7 @@
 use super::verdict::Inquiry;
 use super::{automount, process, table};
 use holdfast_common::error::{ClientError, Context};
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_vfs::Device;
 use nix::mount::{MntFlags, umount2};
 use nix::sys::signal::{Signal, kill};

@@ -1,8 +1,8 @@
 //! The line of a mount in fstab(5). All other lines stay as they are.
 
 use holdfast_common::error::{ClientError, Context};
-use holdfast_daemon::atomic_file;
-use holdfast_daemon::printable::{AsPrintable, is_obeyed};
+use holdfast_daemon::files::atomic_file;
+use holdfast_daemon::text::printable::{AsPrintable, is_obeyed};
 use holdfast_vfs::process::mounts::unescape;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;

@@ -28,7 +28,7 @@ use crate::adapter::{Adapter, idmap};
 use crate::table::{self, SUBTYPE};
 use fuser::{BackgroundSession, Config, InitFlags, MountOption, Session, SessionACL};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_notes::kinds;
 use holdfast_vfs::{Device, Vfs, linux};
 use nix::mount::{MntFlags, umount2};

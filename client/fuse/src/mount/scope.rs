@@ -2,7 +2,7 @@
 //! for the mount's process at a shutdown: a mount unit has stopped as soon as its directory is unmounted.
 
 use holdfast_common::random;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_vfs::process::{Status, shares_mount_namespace};
 use std::path::Path;
 use std::process::{Command, Stdio};

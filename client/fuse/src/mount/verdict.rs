@@ -110,7 +110,7 @@ impl Watchers {
         if self.listener.is_some() || self.has_ended {
             return;
         }
-        let bound = holdfast_daemon::task::spawn_blocking(move || bind(KIND, device))
+        let bound = holdfast_daemon::process::task::spawn_blocking(move || bind(KIND, device))
             .await
             .unwrap_or_else(|error| Err(error.into()));
         let complain =

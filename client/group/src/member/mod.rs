@@ -16,7 +16,7 @@ use holdfast_blocks::cache::disk::DiskCache;
 use holdfast_blocks::codec::sums::crc32c;
 use holdfast_blocks::group::{Request, Verb};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_data::Data;
 use holdfast_meta::{MetaClient, own_creds};
 use holdfast_proto::limits::GROUP_SILENCE;
@@ -182,7 +182,7 @@ impl Member {
 
     fn converse(&self, socket: TcpStream) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async move {
-            let is_served = self.offer.serves_all_users || holdfast_daemon::local_user::is_own_or_root(&socket)?;
+            let is_served = self.offer.serves_all_users || holdfast_daemon::net::local_user::is_own_or_root(&socket)?;
             let (mut stream, caller) = timeout(HANDSHAKE_WITHIN, self.tls.accept(socket)).await??;
             loop {
                 let mut bytes = [0; HEAD_BYTES];

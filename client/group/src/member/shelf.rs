@@ -15,7 +15,7 @@ use holdfast_blocks::object::Priority;
 use holdfast_blocks::{BlockError, BlockStore, Flaw, object};
 use holdfast_common::memory;
 use holdfast_common::metrics::{MEMBER_FETCHED_BYTES, MEMBER_FETCHES, MEMBER_READS, MEMBER_SERVED_BYTES};
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_proto::pb;
 use parking_lot::Mutex;
 use std::collections::HashMap;

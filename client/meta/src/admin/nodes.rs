@@ -6,10 +6,10 @@ use crate::renewal;
 use crate::transport::channel::{self, AttachError, TLS_FAILS, describe, refused};
 use futures::future::join_all;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::clusters::{self, Claim};
 use holdfast_daemon::net::resolver;
 use holdfast_daemon::net::timeout::{self, Elapsed};
-use holdfast_daemon::nodes::{MEMBER_HEADER, id_of};
+use holdfast_daemon::status::clusters::{self, Claim};
+use holdfast_daemon::status::nodes::{MEMBER_HEADER, id_of};
 use holdfast_proto::pb;
 use holdfast_proto::pb::admin_client::AdminClient;
 use std::collections::BTreeSet;
@@ -28,7 +28,7 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 const ELECTION_WAIT: Duration = Duration::from_secs(3);
 const ELECTION_POLL: Duration = Duration::from_millis(200);
 
-pub use holdfast_daemon::nodes::{NodeError, NodeView, leader_of};
+pub use holdfast_daemon::status::nodes::{NodeError, NodeView, leader_of};
 
 pub type Admin = AdminClient<Channel>;
 
@@ -229,7 +229,7 @@ pub(super) fn fails_tls_everywhere(views: &[NodeView]) -> bool {
 
 pub(super) fn time_for_slow_disks(views: &[NodeView]) -> Duration {
     let reports = views.iter().filter_map(|view| Some(view.status.as_ref().ok()?.quorum_sync_ms));
-    holdfast_daemon::nodes::time_for_syncs(reports.max().unwrap_or(0))
+    holdfast_daemon::status::nodes::time_for_syncs(reports.max().unwrap_or(0))
 }
 
 /// Says why no leader was found.
@@ -248,7 +248,7 @@ pub fn no_leader(views: &[NodeView]) -> String {
     let addrs: Vec<&str> = views.iter().map(|view| view.addr.as_str()).collect();
     let said = |view: &NodeView| Some(format!("{} {}", view.addr, view.status.as_ref().err()?));
     if let Some(all) = views.iter().map(said).collect::<Option<Vec<_>>>() {
-        if let Some(why) = holdfast_daemon::machine::refusal() {
+        if let Some(why) = holdfast_daemon::process::machine::refusal() {
             return format!("{why} ({})", all.join(", "));
         }
         if fails_tls_everywhere(views) {

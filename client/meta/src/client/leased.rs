@@ -12,7 +12,7 @@ use crate::{Answer, Reply, own_creds};
 use futures::FutureExt;
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_proto::op::ask_name;
 use holdfast_proto::{Ask, pb};
 use std::any::Any;

@@ -2,7 +2,7 @@
 
 use super::known::Known;
 use crate::transport::channel::{AttachError, TLS_FAILS};
-use holdfast_daemon::clusters::{Claim, choose};
+use holdfast_daemon::status::clusters::{Claim, choose};
 use holdfast_proto::pb;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};

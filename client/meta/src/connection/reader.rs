@@ -7,7 +7,7 @@ use super::stream::drive;
 use crate::config::{MetaConfig, ReadFrom};
 use crate::outcome::{Answered, Limits};
 use holdfast_common::lru::Lru;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_proto::pb::{self, query::Ask};
 use parking_lot::Mutex;
 use std::sync::Arc;

@@ -6,7 +6,7 @@ use super::link::Link;
 use super::pace::{idle_pause, proves_leader};
 use crate::requests::core::Effects;
 use futures::future::{BoxFuture, OptionFuture};
-use holdfast_daemon::gateway_name;
+use holdfast_daemon::credentials::gateway_name;
 use holdfast_proto::limits::KEEP_ALIVE_MS;
 use holdfast_proto::pb;
 use holdfast_proto::pb::push::Event;

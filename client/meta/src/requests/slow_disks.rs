@@ -2,7 +2,7 @@
 //! sync, so a request to a cluster that cannot work still fails in time.
 
 use crate::config::{MetaConfig, NO_DEADLINE, OP_DEADLINE};
-use holdfast_daemon::nodes::time_for_syncs;
+use holdfast_daemon::status::nodes::time_for_syncs;
 use std::time::{Duration, Instant};
 
 /// A client whose answers are late asks the nodes more often than this.

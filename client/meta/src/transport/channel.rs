@@ -6,8 +6,8 @@ use crate::config::{CALL_DEADLINE, TlsConfig};
 use crate::token::Token;
 use futures::Stream;
 use holdfast_common::error::ClientError;
+use holdfast_daemon::net::tls;
 use holdfast_daemon::net::{dial, resolver};
-use holdfast_daemon::tls;
 use holdfast_proto::limits::FRAME_BYTES_MAX;
 use holdfast_proto::pb;
 use holdfast_proto::version::{FLOOR, PROTOCOL, release_of, user_agent};
@@ -98,7 +98,7 @@ pub enum AttachError {
     Silent,
     #[error("belongs to another cluster; correct META, or the node's data directory")]
     Stranger,
-    #[error("{}", holdfast_daemon::local_user::REFUSAL)]
+    #[error("{}", holdfast_daemon::net::local_user::REFUSAL)]
     OtherUser,
 }
 

@@ -18,7 +18,7 @@ use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
 use holdfast_common::metrics::PROXY_BYTES;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_meta::MetaApi;
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::mask::Placement;

@@ -6,7 +6,7 @@ use super::uploads::Uploads;
 use super::{inbox, unavailable};
 use holdfast_common::error::ClientError;
 use holdfast_common::lru::Lru;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_meta::token::admission_of;
 use holdfast_meta::{MetaClient, own_creds};
 use holdfast_proto::FsErrno;

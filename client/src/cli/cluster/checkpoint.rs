@@ -3,7 +3,7 @@
 use crate::cli::terminal::spinner;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line, size};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::clusters::strangers;
+use holdfast_daemon::status::clusters::strangers;
 use holdfast_meta::admin::{cluster_status, make_checkpoint};
 use holdfast_proto::pb;
 use serde_json::json;

@@ -15,8 +15,8 @@ use clap::Subcommand;
 use comfy_table::{ContentArrangement, Table, presets};
 use holdfast_admin::doctor;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::clusters::{is_stranger, strangers};
-use holdfast_daemon::nodes::{as_json, id_of, is_sick, lag, membership, notes};
+use holdfast_daemon::status::clusters::{is_stranger, strangers};
+use holdfast_daemon::status::nodes::{as_json, id_of, is_sick, lag, membership, notes};
 use holdfast_meta::admin::{
     Change, NodeView, change, check_admin, cluster_overview, leader_of, no_leader, transfer_leader,
 };
@@ -224,7 +224,8 @@ fn as_table(views: &[NodeView]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_daemon::{nodes::no_room, tls};
+    use holdfast_daemon::net::tls;
+    use holdfast_daemon::status::nodes::no_room;
     use holdfast_proto::pb;
     use serde_json::Value;
 
@@ -247,7 +248,7 @@ mod tests {
             NodeView { addr: "n:2".into(), status: Ok(status(2, "follower", 42)) },
             NodeView {
                 addr: "c:3".into(),
-                status: Err(holdfast_daemon::nodes::NodeError::Unreachable("not reachable".into())),
+                status: Err(holdfast_daemon::status::nodes::NodeError::Unreachable("not reachable".into())),
             },
         ]
     }

@@ -11,8 +11,8 @@ mod units;
 use crate::cli::{ClusterFlags, block_on, print_json, print_line};
 use holdfast_admin::doctor::Report;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::findings::{Finding, NotChecked, Severity};
-use holdfast_daemon::printable::{AsPrintable, Printable};
+use holdfast_daemon::status::findings::{Finding, NotChecked, Severity};
+use holdfast_daemon::text::printable::{AsPrintable, Printable};
 use holdfast_flags::mount_point;
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -92,7 +92,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let config = machine::configuration(&args.cluster, &mut report);
     let mut own_volumes = Vec::new();
     if let Some(config) = &config {
-        let key = holdfast_daemon::environment::variable("HOLDFAST_BACKUP_KEY").map(PathBuf::from);
+        let key = holdfast_daemon::process::environment::variable("HOLDFAST_BACKUP_KEY").map(PathBuf::from);
         let mut found = block_on(async { Ok(holdfast_admin::doctor::examine(config, key.as_deref()).await) })?;
         remedies::adapt(&mut found.findings, &args.cluster, config);
         // A URL may name another cluster than the units use.

@@ -1,6 +1,6 @@
 //! Fits findings to a pod of the Helm chart, where no systemd runs, and where Secrets hold the keys.
 
-use holdfast_daemon::findings::{Command, Finding, Kind};
+use holdfast_daemon::status::findings::{Command, Finding, Kind};
 
 /// The chart sets it in its pods. Other pods may belong to a cluster that runs on machines.
 const NAMESPACE: &str = "HOLDFAST_CHART_NAMESPACE";

@@ -2,7 +2,7 @@
 
 use super::units;
 use crate::cli::ClusterFlags;
-use holdfast_daemon::findings::{Command, Finding, Kind, Remedy, quote};
+use holdfast_daemon::status::findings::{Command, Finding, Kind, Remedy, quote};
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::url::MetaUrl;
 

@@ -3,8 +3,8 @@
 
 use holdfast_admin::doctor::Report;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::findings::{Command, Finding, Kind, NotChecked, Remedy, Severity, quote};
-use holdfast_daemon::machine;
+use holdfast_daemon::process::machine;
+use holdfast_daemon::status::findings::{Command, Finding, Kind, NotChecked, Remedy, Severity, quote};
 use std::collections::BTreeSet;
 use std::path::Path;
 

@@ -1,6 +1,6 @@
 //! Parses the host and the address of a proxy.
 
-use holdfast_daemon::token::PORT_DEFAULT;
+use holdfast_daemon::credentials::token::PORT_DEFAULT;
 use holdfast_proto::limits;
 use std::net::Ipv6Addr;
 

@@ -2,8 +2,8 @@
 
 use holdfast_common::error::ClientError;
 use holdfast_common::schedule::Label;
-use holdfast_daemon::printable::AsPrintable;
-use holdfast_daemon::units;
+use holdfast_daemon::text::printable::AsPrintable;
+use holdfast_daemon::text::units;
 use holdfast_proto::pb;
 use holdfast_proto::schedules::{self, PATH_BYTES_MAX, PERIOD_MAX_S};
 

@@ -1,7 +1,7 @@
 //! Pure: parses the values of a volume's settings.
 
 use super::size;
-use holdfast_daemon::units;
+use holdfast_daemon::text::units;
 use holdfast_proto::limits::{INLINE_BYTES_MAX, TRASH_DAYS_MAX};
 use std::ops::RangeInclusive;
 

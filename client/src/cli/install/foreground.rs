@@ -7,7 +7,7 @@ use crate::cli::terminal::Terminal;
 use holdfast_admin::Operator;
 use holdfast_admin::install::{FIRST_REMARK_AFTER, Layout, Service, Services};
 use holdfast_common::error::{ClientError, Context, Failed};
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_fuse::table;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;

@@ -4,7 +4,7 @@ use crate::cli::mount::umount;
 use holdfast_admin::install::{Mounts, Service, Services, Units};
 use holdfast_admin::wildcard::Wildcard;
 use holdfast_common::error::{ClientError, Context};
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_fuse::mount::end::Unmount;
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -5,7 +5,7 @@ use crate::cli::flags::group::GroupFlags;
 use crate::cli::size;
 use crate::cli::tls::TlsFlags;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
-use holdfast_daemon::units;
+use holdfast_daemon::text::units;
 use holdfast_flags::past::PastFlags;
 use holdfast_meta::config::ReadFrom;
 use std::path::PathBuf;

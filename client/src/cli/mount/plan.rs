@@ -7,7 +7,7 @@ use crate::cli::flags::{cache_dirs, seconds, truth};
 use holdfast_admin::storage::full_url;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::units;
+use holdfast_daemon::text::units;
 use holdfast_fuse::adapter::view::CacheTtl;
 use holdfast_fuse::mount::options::{MountOptions, owner_only};
 use holdfast_fuse::mount::{MountConfig, checks, fstab};

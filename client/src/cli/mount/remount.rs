@@ -4,7 +4,7 @@ use super::line::{Line, without_variable};
 use super::{fixed, plan};
 use crate::cli::output::Output;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_fuse::keeper::remote::Remote;
 use holdfast_meta::url::MetaUrl;
 use holdfast_mount::config::covers;

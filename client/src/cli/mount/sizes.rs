@@ -9,7 +9,7 @@ use crate::cli::flags::cache::{CACHE_MIN, memory_bytes};
 use crate::cli::flags::cache_dirs;
 use crate::cli::size;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 
 const MIB: u64 = 1 << 20;
 const STAGE_MIN: u64 = MIB;

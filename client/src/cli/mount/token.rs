@@ -3,7 +3,7 @@
 use super::flags::Args;
 use super::line::Line;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_meta::token::Token;
 use nix::unistd::{getegid, geteuid};
 

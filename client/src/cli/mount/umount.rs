@@ -2,7 +2,7 @@
 
 use crate::cli::output::Output;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_fuse::mount::end::Unmount;
 use serde_json::json;
 use std::path::{Path, PathBuf};

@@ -3,8 +3,8 @@
 //!
 //! umount(8) itself still unmounts: all its flags, messages and exit codes stay as they are.
 
-use holdfast_daemon::journal;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::logging::journal;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_fuse::mount::verdict::Inquiry;
 use holdfast_fuse::table;
 use nix::sys::signal::{Signal, kill};

@@ -4,8 +4,8 @@
 use crate::cli::output::Output;
 use crate::cli::terminal::Shown;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::counted::counted;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::counted::counted;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_fuse::control;
 use holdfast_trees::files::{failed, open_above};
 use serde_json::json;

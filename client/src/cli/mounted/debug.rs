@@ -6,7 +6,7 @@ use crate::cli::{host, now};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use holdfast_common::error::{ClientError, Context};
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_fuse::control;
 use holdfast_fuse::mount::ask;
 use holdfast_fuse::table;

@@ -3,7 +3,7 @@
 use super::failures::Failures;
 use crate::cli::names;
 use holdfast_common::error::{ClientError, Failed};
-use holdfast_daemon::printable::{AsPrintable, inert};
+use holdfast_daemon::text::printable::{AsPrintable, inert};
 use holdfast_proto::pb::FileKind;
 use holdfast_trees::diff::{self, Change, Difference};
 use serde_json::{Map, Value};

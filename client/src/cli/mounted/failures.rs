@@ -1,7 +1,7 @@
 //! The failures of a command that goes on behind them.
 
 use holdfast_common::error::ClientError;
-use holdfast_daemon::journal;
+use holdfast_daemon::logging::journal;
 
 /// The failures of a command that goes on behind them, as rm(1) and cp(1) do. Each gets its line on stderr.
 #[derive(Debug, Default)]

@@ -3,7 +3,7 @@
 
 use crate::cli::{print_json, print_line};
 use holdfast_common::error::{ClientError, Context};
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_fuse::table;
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::pb;

@@ -4,7 +4,7 @@ use crate::cli::output::Output;
 use crate::cli::owner::{group_name, user_name};
 use crate::cli::volumes::quota::in_words;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_fuse::control;
 use holdfast_proto::account::Account;
 use holdfast_proto::pb;

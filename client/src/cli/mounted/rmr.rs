@@ -6,7 +6,7 @@ use crate::cli::output::Output;
 use crate::cli::terminal::spinner;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::counted::counted;
+use holdfast_daemon::text::counted::counted;
 use holdfast_fuse::control;
 use holdfast_proto::pb;
 use holdfast_trees::files::{failed, open_above};

@@ -8,8 +8,8 @@ use holdfast_common::metrics::{
     REQUEST_SECONDS, STAGED_BLOCKS, STAGED_BYTES, STORE_WAIT_SECONDS, UNSENT_COUNT, UNSENT_SECONDS, wait_gauge,
 };
 use holdfast_common::wait::Awaited;
-use holdfast_daemon::printable::AsPrintable;
-use holdfast_daemon::units;
+use holdfast_daemon::text::printable::AsPrintable;
+use holdfast_daemon::text::units;
 use holdfast_fuse::control;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;

@@ -3,7 +3,7 @@
 use crate::cli::terminal::Shown;
 use crate::cli::{print_json, print_line, size};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_trees::summary::{self, Options, Part};
 use serde_json::{Value, json};
 use std::path::PathBuf;

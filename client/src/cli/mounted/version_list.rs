@@ -3,9 +3,9 @@
 use crate::cli::owner::user_name;
 use comfy_table::{ContentArrangement, Table, presets};
 use holdfast_admin::time;
-use holdfast_daemon::findings::quote_path;
-use holdfast_daemon::printable::AsPrintable;
-use holdfast_daemon::units::show_size;
+use holdfast_daemon::status::findings::quote_path;
+use holdfast_daemon::text::printable::AsPrintable;
+use holdfast_daemon::text::units::show_size;
 use holdfast_proto::date::rfc3339;
 use holdfast_trees::untrash::{Candidate, Request};
 use serde_json::{Value, json};

@@ -5,7 +5,7 @@ use crate::cli::output::Output;
 use crate::cli::owner::user_name;
 use comfy_table::{ContentArrangement, Table, presets};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_fuse::control;
 use holdfast_proto::pb;
 use holdfast_trees::files::{failed, open_to_ask, unanswered};

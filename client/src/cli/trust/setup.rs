@@ -3,7 +3,7 @@
 use crate::cli::output::Output;
 use holdfast_admin::setup::set_up;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::certificate::{CACHE_PREFIX, Identity, Role};
+use holdfast_daemon::credentials::certificate::{CACHE_PREFIX, Identity, Role};
 use serde_json::json;
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -10,7 +10,7 @@ use holdfast_admin::reconfigure::{Options, keep_changes, reconfigure};
 use holdfast_admin::storage::names;
 use holdfast_blocks::codec::formats::Compression;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::units;
+use holdfast_daemon::text::units;
 use holdfast_meta::MetaClient;
 use holdfast_proto::custody::BACKUP_INTERVAL_MAX_S;
 use serde_json::json;

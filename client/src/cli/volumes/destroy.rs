@@ -6,7 +6,7 @@ use crate::cli::{ClusterFlags, block_on};
 use holdfast_admin::boxed;
 use holdfast_admin::destroy::{Destroyed, Destruction, delete_remains, volume_exists};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::counted::{counted, files_and_directories};
+use holdfast_daemon::text::counted::{counted, files_and_directories};
 use serde_json::json;
 use std::io::{BufRead, IsTerminal, Write};
 use std::process::ExitCode;

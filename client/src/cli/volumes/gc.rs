@@ -7,7 +7,7 @@ use holdfast_admin::check::gc::{Report, Tally, adopt};
 use holdfast_admin::check::record;
 use holdfast_admin::inspection::Inspection;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::counted::counted;
+use holdfast_daemon::text::counted::counted;
 use holdfast_proto::pb::Check;
 use serde_json::{Value, json};
 use std::process::ExitCode;

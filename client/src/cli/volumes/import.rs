@@ -12,7 +12,7 @@ use holdfast_admin::import::keys::{Pattern, Patterns};
 use holdfast_admin::import::{Forced, Options, Report, copy, moved, sources};
 use holdfast_admin::storage::names;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::counted::counted;
+use holdfast_daemon::text::counted::counted;
 use holdfast_meta::config::MetaConfig;
 use serde_json::json;
 use std::process::ExitCode;

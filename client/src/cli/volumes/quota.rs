@@ -8,8 +8,8 @@ use crate::cli::{ClusterFlags, block_on, directory, owner, print_json, print_lin
 use comfy_table::{ContentArrangement, Table, presets};
 use holdfast_admin::tree::Tree;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::counted::files_and_directories;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::counted::files_and_directories;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_flags::mount_point;
 use holdfast_proto::account::Account;
 use holdfast_proto::limits::ACCOUNTS_MAX;

@@ -3,7 +3,7 @@
 use crate::cli::{ClusterFlags, block_on, print_json, show};
 use holdfast_admin::import::access::with_credentials;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::access_key;
+use holdfast_daemon::credentials::access_key;
 use holdfast_meta::MetaClient;
 use serde_json::json;
 use std::process::ExitCode;

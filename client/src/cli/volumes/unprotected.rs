@@ -1,7 +1,7 @@
 //! Tells whoever has made a volume that nothing will back it up.
 
 use crate::cli::{block_on, now};
-use holdfast_daemon::journal;
+use holdfast_daemon::logging::journal;
 use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
 use holdfast_proto::pb;

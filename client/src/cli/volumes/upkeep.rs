@@ -10,7 +10,7 @@ use holdfast_admin::install::{Layout, sign_renewals};
 use holdfast_admin::schedule::{Options, Runner};
 use holdfast_admin::wildcard::Wildcard;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::units;
+use holdfast_daemon::text::units;
 use holdfast_proto::pb;
 use std::process::ExitCode;
 

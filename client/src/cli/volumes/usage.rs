@@ -7,7 +7,7 @@ use holdfast_admin::boxed;
 use holdfast_admin::check::usage::{BucketSize, Usage};
 use holdfast_admin::inspection::Inspection;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_proto::limits::USAGE_ENTRIES_MAX;
 use holdfast_proto::pb;
 use serde_json::{Value, json};

@@ -138,7 +138,7 @@ pub fn compare(old: &Path, new: &Path) -> Result<impl Iterator<Item = Examined> 
         return Err(ClientError::Failed("both must be on the same holdfast mount".to_owned()));
     }
     // Each level may have two directories open.
-    holdfast_daemon::resources::allow_all_descriptors();
+    holdfast_daemon::process::resources::allow_all_descriptors();
     let tops = [old, new];
     let mut pairs = Pairs::new(tops.clone().map(|top| Box::new(Names::below(top)) as _), are_alike);
     let next_batch = move || {

@@ -3,7 +3,7 @@
 
 use crate::files::failed;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_proto::limits::XATTR_VALUE_BYTES_MAX;
 use holdfast_proto::xattr::{SKIPPED, skipped_in};
 use holdfast_rules::apply::trash_notes::{self, Entry};

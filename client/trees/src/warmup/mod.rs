@@ -8,7 +8,7 @@ use crate::files::{failed, is_passed_over, next_data};
 use crate::progress::Progress;
 use holdfast_blocks::buffer::AlignedBuf;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::units::show_size;
+use holdfast_daemon::text::units::show_size;
 use holdfast_fuse::control;
 use holdfast_proto::limits::CHUNK_BYTES;
 use holdfast_proto::pb::{CacheAim, CacheGroupRequest, CachedRequest, WarmupWalkRequest};

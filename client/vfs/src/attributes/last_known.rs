@@ -9,7 +9,7 @@ use crate::Caller;
 use bytes::Bytes;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_meta::own_creds;
 use holdfast_notes::kinds::Root;
 use holdfast_notes::{Found, Notes};

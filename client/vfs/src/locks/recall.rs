@@ -6,7 +6,7 @@ use super::table::delegation::Returning;
 use super::{Locks, RETRY_INTERVAL};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_meta::{Meta, own_creds};
 use holdfast_proto::bugs::{self, Bug};
 use holdfast_proto::pb;

@@ -16,7 +16,7 @@ use crate::lock_request::{LockRequest, range_of};
 use crate::{Fh, FileHandle, LockOwner, RequestContext};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_data::Unsaved;
 use holdfast_meta::Meta;
 use holdfast_proto::limits::LOCK_OWNERS_MAX;

@@ -9,7 +9,7 @@ use crate::inodes::file_locks::{FileLocks, Repair};
 use crate::locks::send_in_order;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_meta::Meta;
 use holdfast_proto::pb;
 use std::sync::Arc;

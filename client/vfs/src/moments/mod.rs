@@ -16,7 +16,7 @@ use crate::Fh;
 use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
 use holdfast_common::{memory, random};
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_proto::{FsErrno, pb};
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock, Weak};

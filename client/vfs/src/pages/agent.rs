@@ -9,7 +9,7 @@ use crate::kernel::{AgentError, AgentFile};
 use crate::process::system_call::SystemCall;
 use futures::future::{BoxFuture, ready};
 use holdfast_common::Ino;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_notes::kinds;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -4,7 +4,7 @@
 //! Invariant: a page whose base cannot be recorded or kept is written back and dropped.
 
 use super::{PageCache, Pages, page_bytes};
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_data::OpenFile;
 use holdfast_proto::pb;
 use std::collections::BTreeSet;

@@ -19,7 +19,7 @@ use crate::{Fh, FileHandle, KernelCache, Outages};
 pub use attributes::AttrRequest;
 use holdfast_common::lru::Lru;
 use holdfast_common::{HasIno, Ino};
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_data::Data;
 use holdfast_notes::Notes;
 use holdfast_notes::kinds::LastAppend;

@@ -5,7 +5,7 @@
 use super::PageCache;
 use crate::KernelCache;
 use holdfast_common::Ino;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_data::{OpenFile, Rest, Scope};
 use holdfast_notes::kinds::LastAppend;
 use holdfast_proto::FsErrno;

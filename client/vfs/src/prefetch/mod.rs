@@ -30,7 +30,7 @@ mod walks_test;
 use data_set::{DataSet, Turn};
 use futures::StreamExt;
 use holdfast_common::{HasIno, Ino};
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_data::{Data, OpenFile, Prefetcher};
 use holdfast_meta::pages::Pages;
 use holdfast_meta::{Meta, own_creds};

@@ -7,7 +7,7 @@ use super::descriptions::{self, Descriptor};
 use super::{Status, has_own_proc, start, with_access_to};
 use holdfast_common::Ino;
 use holdfast_common::lru::Lru;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::ffi::CString;

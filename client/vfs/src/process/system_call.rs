@@ -3,7 +3,7 @@
 
 use super::{has_own_proc, is_visible, with_access_to};
 use futures::future::{BoxFuture, ready};
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use libc::c_long;
 use std::cell::Cell;
 use std::fs::File;

@@ -1,7 +1,7 @@
 //! The process tree. It is read only from `status`, which execve(2) does not hold back.
 
 use super::Status;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use std::collections::BTreeMap;
 use std::fs;
 

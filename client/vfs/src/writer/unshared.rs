@@ -6,7 +6,7 @@
 
 use super::Writer;
 use holdfast_common::Ino;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_data::{OpenFile, Sharing};
 use std::sync::Arc;
 use std::time::Duration;

@@ -12,7 +12,7 @@ use holdfast_backups::time;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
 use holdfast_common::memory;
-use holdfast_daemon::key_ring::KeyRing;
+use holdfast_daemon::credentials::key_ring::KeyRing;
 use holdfast_data::DataConfig;
 use holdfast_meta::config::{CALL_DEADLINE, MetaConfig, OP_DEADLINE};
 use holdfast_meta::{MetaApi, MetaClient};

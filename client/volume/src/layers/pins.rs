@@ -5,7 +5,7 @@ use holdfast_backups::store::Backups;
 use holdfast_backups::survey::{Directory, Survey};
 use holdfast_backups::time;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::key_ring::KeyRing;
+use holdfast_daemon::credentials::key_ring::KeyRing;
 use holdfast_proto::limits::BACKUP_KEEPS_OBJECTS_S;
 use holdfast_proto::{custody, pb};
 use std::time::Duration;

@@ -21,7 +21,7 @@ use canary::Canary;
 use disk_probe::DiskProbe;
 use futures::future::BoxFuture;
 use holdfast_daemon::net::resolver;
-use holdfast_daemon::sickness::Sickness;
+use holdfast_daemon::status::sickness::Sickness;
 use holdfast_rules::store::KvCommit;
 use peers::Peers;
 use std::collections::{BTreeMap, BTreeSet};

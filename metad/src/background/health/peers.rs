@@ -9,7 +9,7 @@ use crate::raft::peers::dial::{Dial, PeerChannel};
 use crate::rpc::admin::echo;
 use futures::future::join_all;
 use holdfast_daemon::net::resolver;
-use holdfast_daemon::sickness::Sickness;
+use holdfast_daemon::status::sickness::Sickness;
 use holdfast_proto::pb::ProbeRequest;
 use holdfast_proto::pb::raft_client::RaftClient;
 use std::collections::BTreeMap;

@@ -3,8 +3,8 @@
 
 use crate::raft::node::health::SYNC_TIME_MAX;
 use crate::store::disk_ops::{Direction, Oldest};
-use holdfast_daemon::nodes::time_for_syncs;
-use holdfast_daemon::sickness::Sickness;
+use holdfast_daemon::status::nodes::time_for_syncs;
+use holdfast_daemon::status::sickness::Sickness;
 use std::time::Duration;
 
 /// With this, clients go on about five seconds after a disk began to hang.

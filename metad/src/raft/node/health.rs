@@ -3,7 +3,7 @@
 
 use super::RaftNode;
 use crate::raft::types::TypeConfig;
-use holdfast_daemon::sickness::Sickness;
+use holdfast_daemon::status::sickness::Sickness;
 use holdfast_proto::pb::probe_reply::Condition;
 use openraft::{RaftMetrics, ServerState};
 use parking_lot::Mutex;

@@ -119,7 +119,7 @@ pub(super) struct Tenure {
     pub transferred_term: AtomicU64,
     /// Clients were promised that no other node leads before this moment.
     pub promised_until: Mutex<Instant>,
-    pub suspends: holdfast_daemon::suspend::Suspends,
+    pub suspends: holdfast_daemon::process::suspend::Suspends,
 }
 
 /// When this node votes, and when it stands for election.

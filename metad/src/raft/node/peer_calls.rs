@@ -11,7 +11,7 @@ use crate::raft::state::snapshot_inbox::SnapshotInbox;
 use crate::raft::types::{AppendRequest, AppendResult, Vote};
 use bytes::{Bytes, BytesMut};
 use futures::{FutureExt, Stream, StreamExt};
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_proto::pb::RaftFrame;
 use std::fmt::Display;
 use std::pin::Pin;

@@ -15,7 +15,7 @@ use crate::raft::state::replay;
 use crate::raft::state::state_machine::{FreshCheckpoint, NodeStore, StateMachine, Witness};
 use crate::raft::wal::log_flush::FlushWatch;
 use crate::raft::wal::log_store::{LogStore, LogStoreOptions};
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Config, SnapshotPolicy};
 use parking_lot::Mutex;

@@ -2,7 +2,7 @@
 
 use super::channel::{PEER_MESSAGE_BYTES_MAX, connect_lazy};
 use crate::certificates::Certificates;
-use holdfast_daemon::tls;
+use holdfast_daemon::net::tls;
 use holdfast_proto::limits::FRAME_BYTES_MAX;
 use holdfast_proto::pb::meta_client::MetaClient;
 use holdfast_proto::pb::raft_client::RaftClient;

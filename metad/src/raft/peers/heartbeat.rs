@@ -7,7 +7,7 @@ use super::pump::{network_error, unreachable};
 use crate::raft::convert;
 use crate::raft::types::{AppendRequest, AppendResult, TypeConfig};
 use futures::channel::mpsc;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_proto::pb::RaftFrame;
 use openraft::errors::RPCError;
 use std::collections::VecDeque;

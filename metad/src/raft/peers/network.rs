@@ -21,7 +21,7 @@ use crate::raft::types::{self, TypeConfig, Vote, VoteAnswer, VoteQuestion};
 use bytes::Bytes;
 use futures::channel::mpsc;
 use futures::{SinkExt, Stream, StreamExt};
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_proto::pb::raft_client::RaftClient;
 use holdfast_proto::pb::{ProbeReply, ProbeRequest, RaftFrame};
 use holdfast_rules::store::{KvCommit, read};

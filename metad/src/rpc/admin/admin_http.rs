@@ -12,7 +12,7 @@ use axum::middleware::{self, Next};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use futures::future::poll_fn;
-use holdfast_daemon::sickness::Sickness;
+use holdfast_daemon::status::sickness::Sickness;
 use holdfast_rules::store::KvCommit;
 use metrics_exporter_prometheus::PrometheusHandle;
 use serde::de::DeserializeOwned;

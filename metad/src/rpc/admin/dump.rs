@@ -6,7 +6,7 @@ use crate::raft::node::RaftNode;
 use crate::raft::state::history::{Change, Follower, Portion};
 use crate::store::scratch::ScratchFile;
 use bytes::Bytes;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_proto::{pb, replicas};
 use holdfast_rules::apply::volumes::lasting;
 use holdfast_rules::query::backup_settings;

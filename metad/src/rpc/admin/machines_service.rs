@@ -3,7 +3,7 @@
 use super::trust_service::TrustServer;
 use crate::rpc::connections::principal::Principal;
 use crate::rpc::connections::revocable::caller_of;
-use holdfast_daemon::certificate::{Identity, Role};
+use holdfast_daemon::credentials::certificate::{Identity, Role};
 use holdfast_proto::features::Feature;
 use holdfast_proto::pb::machines_server::Machines;
 use holdfast_proto::pb::{self, MachineChange, mutation::Op};

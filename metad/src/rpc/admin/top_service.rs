@@ -2,7 +2,7 @@
 
 use crate::rpc::clients::meta_service::{MetaServer, MetaService};
 use crate::rpc::connections::principal::Principal;
-use holdfast_daemon::resources;
+use holdfast_daemon::process::resources;
 use holdfast_proto::pb::top_server::Top;
 use holdfast_proto::pb::{TopClient, TopReply, TopRequest};
 use holdfast_rules::query::background;

@@ -4,7 +4,7 @@ use super::admin_service::AdminService;
 use crate::raft::peers::channel::connect_lazy;
 use crate::rpc::connections::revocable::caller_of;
 use futures::future::join_all;
-use holdfast_daemon::certificate::{Identity, Role};
+use holdfast_daemon::credentials::certificate::{Identity, Role};
 use holdfast_proto::features::Feature;
 use holdfast_proto::pb::admin_client::AdminClient;
 use holdfast_proto::pb::trust_server::Trust;

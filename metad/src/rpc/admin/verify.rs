@@ -16,7 +16,7 @@ use crate::raft::state::state_machine::applied_index;
 use crate::store::scratch::ScratchFile;
 use crate::store::undo::interrupted;
 use bytes::Bytes;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_proto::pb;
 use holdfast_proto::version::BUILD;
 use holdfast_rules::apply::invariants::sorter::Scratch;

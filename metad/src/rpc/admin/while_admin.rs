@@ -3,7 +3,7 @@
 
 use crate::raft::node::RaftNode;
 use crate::rpc::connections::principal::Principal;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_rules::store::KvCommit;
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -3,7 +3,7 @@
 
 use crate::metrics::{GROUP_MEMBERS, GROUP_SPARED_BYTES};
 use bytes::Bytes;
-use holdfast_daemon::show;
+use holdfast_daemon::status::show;
 use holdfast_proto::limits::{GROUP_MEMBERS_MAX, GROUP_SILENCE};
 use holdfast_proto::pb::group_query::About;
 use holdfast_proto::{FsErrno, pb};

@@ -6,7 +6,7 @@ use super::push::Hub;
 use crate::raft::node::RaftNode;
 use crate::rpc::requests::propose::Proposer;
 use futures::future::{Either, join_all, select};
-use holdfast_daemon::token;
+use holdfast_daemon::credentials::token;
 use holdfast_proto::pb::{self, push::Event};
 use holdfast_proto::{Op, limits};
 use holdfast_rules::apply::writeback::owner;

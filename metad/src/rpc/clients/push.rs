@@ -13,7 +13,7 @@ use super::page_bases::Removals;
 use super::top::Delays;
 use super::unsaved::Unsaved;
 use super::who::Inquiries;
-use holdfast_daemon::gateway_name;
+use holdfast_daemon::credentials::gateway_name;
 use holdfast_proto::ROOT_INO;
 use holdfast_proto::interest::Interest;
 use holdfast_proto::pb::{self, push};

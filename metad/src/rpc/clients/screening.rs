@@ -5,7 +5,7 @@ use super::meta_service::MetaService;
 use super::outbox::Outbox;
 use crate::rpc::requests::propose::ReplyTo;
 use crate::rpc::requests::status;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_proto::pb;
 use holdfast_rules::apply::sessions::screen;
 use holdfast_rules::query::cut_off;

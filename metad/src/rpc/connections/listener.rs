@@ -3,7 +3,8 @@
 
 use super::connection_limit::{ConnectionLimit, ConnectionPermit};
 use crate::raft::peers::channel::PREAMBLE;
-use holdfast_daemon::{local_user, task};
+use holdfast_daemon::net::local_user;
+use holdfast_daemon::process::task;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -61,7 +62,7 @@ pub(crate) async fn bind(addr: &str) -> io::Result<TcpListener> {
         socket.listen(KERNEL_BACKLOG)
     };
     let mut bound = Err(io::Error::new(io::ErrorKind::InvalidInput, "the name has no address"));
-    for addr in tokio::net::lookup_host(holdfast_daemon::listen::usable(addr)).await? {
+    for addr in tokio::net::lookup_host(holdfast_daemon::net::listen::usable(addr)).await? {
         bound = bound.or_else(|_| listen(addr));
     }
     bound

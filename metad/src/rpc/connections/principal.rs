@@ -2,8 +2,8 @@
 
 use super::connection_limit::ConnectionPermit;
 use super::revocable::Certified;
-use holdfast_daemon::certificate::{Identity, Role};
-use holdfast_daemon::token;
+use holdfast_daemon::credentials::certificate::{Identity, Role};
+use holdfast_daemon::credentials::token;
 use holdfast_rules::apply::sessions::access;
 use holdfast_rules::store::KvRead;
 use rustls::pki_types::CertificateDer;

@@ -14,7 +14,7 @@ use crate::raft::peers::channel::{
 };
 use crate::raft::peers::reach::Reach;
 use crate::rpc::requests::read_gate::ReadGate;
-use holdfast_daemon::sickness::Sickness;
+use holdfast_daemon::status::sickness::Sickness;
 use holdfast_proto::pb::raft_server::Raft;
 use holdfast_proto::pb::{
     JoinReply, JoinRequest, PrepareReply, PrepareRequest, ProbeReply, ProbeRequest, RaftFrame, ReachReply,

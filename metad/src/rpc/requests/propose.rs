@@ -19,7 +19,7 @@ use crate::rpc::clients::owners::Owners;
 use crate::rpc::clients::push::Hub;
 use crate::rpc::file_audit::{Asked, FileAudit};
 use bytes::Bytes;
-use holdfast_daemon::metrics as recorder;
+use holdfast_daemon::process::metrics as recorder;
 use holdfast_proto::pb::{self, FailureCode};
 use holdfast_proto::{FsErrno, Op};
 use holdfast_rules::apply::{Outcome, Verdict};

@@ -6,7 +6,7 @@
 //! node, also through relays, and a stolen key is worthless under another certificate.
 //!
 //! Without TLS the identity is empty, and the cluster trusts every caller. So such a node admits only its own user and
-//! root (daemon/src/local_user.rs), unless it has `--insecure`.
+//! root (daemon/src/net/local_user.rs), unless it has `--insecure`.
 
 use crate::sealing::Sealing;
 use crc_fast::CrcAlgorithm;

@@ -19,7 +19,7 @@ use crate::apply::context::{Context, Ruling};
 use crate::store::machine_record::{self, Machine, has_expired};
 use crate::store::revocation_record::{self, Revoked, Version, is_revoked};
 use crate::store::{keys, txn::Txn};
-use holdfast_daemon::certificate::{Identity, is_key_id};
+use holdfast_daemon::credentials::certificate::{Identity, is_key_id};
 use holdfast_proto::FsErrno;
 use holdfast_proto::limits::REVOCATIONS_MAX;
 use holdfast_proto::pb::{self, MachineChange};

@@ -5,7 +5,7 @@ use crate::apply::quotas::quota;
 use crate::apply::tokens;
 use crate::apply::tree::trash;
 use crate::store::{read, token_record, txn::Txn};
-use holdfast_daemon::token::is_id;
+use holdfast_daemon::credentials::token::is_id;
 use holdfast_proto::features::Feature;
 use holdfast_proto::limits::{TOKEN_LABEL_BYTES_MAX, TOKENS_MAX};
 use holdfast_proto::{FsErrno, pb};

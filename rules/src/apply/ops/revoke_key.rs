@@ -4,7 +4,7 @@
 use crate::apply::context::Ruling;
 use crate::store::revocation_record::{self, Revoked, Version, is_revoked};
 use crate::store::{keys, txn::Txn};
-use holdfast_daemon::certificate::{Identity, is_key_id};
+use holdfast_daemon::credentials::certificate::{Identity, is_key_id};
 use holdfast_proto::limits::REVOCATIONS_MAX;
 use holdfast_proto::{FsErrno, pb};
 

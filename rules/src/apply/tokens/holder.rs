@@ -7,7 +7,7 @@ use crate::apply::sessions::permit::new_slices;
 use crate::apply::tree::trash;
 use crate::store::records::Session;
 use crate::store::{KvRead, StoreError, keys, read, token_record};
-use holdfast_daemon::token::id_in;
+use holdfast_daemon::credentials::token::id_in;
 use holdfast_proto::features::Feature;
 use holdfast_proto::op::{Sender, op_sender};
 use holdfast_proto::pb::{self, mutation::Op, query::Ask};

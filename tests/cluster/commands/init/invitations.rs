@@ -6,7 +6,7 @@ use holdfast_admin::install::{Attach, Invitation, Join, Layout, Service, Service
 use holdfast_admin::machines;
 use holdfast_admin::operator::Unattended;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::certificate::{self, Identity};
+use holdfast_daemon::credentials::certificate::{self, Identity};
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::renewal;
 use holdfast_tests::process::wait_for;

@@ -4,7 +4,7 @@
 use holdfast_backups::derived;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::key_ring::KeyRing;
+use holdfast_daemon::credentials::key_ring::KeyRing;
 use holdfast_meta::MetaClient;
 use holdfast_proto::pb;
 use holdfast_volume::layers::derived_key;

@@ -34,7 +34,7 @@ use clock::{Clock, Seconds};
 use holdfast_backups::completeness;
 use holdfast_backups::holds::PINNED_UNTIL;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::key_ring::KeyRing;
+use holdfast_daemon::credentials::key_ring::KeyRing;
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::{check_admin, cluster_status, leader_of};
 use holdfast_meta::config::MetaConfig;

@@ -8,7 +8,7 @@ use crate::volume::objects::listing::with_short_deadline;
 use crate::volume::objects::marker::Markers;
 use holdfast_backups::store::FOLLOWED;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::counted::counted;
+use holdfast_daemon::text::counted::counted;
 use holdfast_meta::MetaClient;
 use holdfast_proto::pb;
 use std::collections::BTreeMap;

@@ -3,7 +3,7 @@
 use super::store::{Backup, Backups};
 use crate::Operator;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::key_ring::KeyRing;
+use holdfast_daemon::credentials::key_ring::KeyRing;
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::pb;
 

@@ -14,7 +14,7 @@ use crate::volume::storage::read_rules;
 use crate::volume::waiting;
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::counted::counted;
+use holdfast_daemon::text::counted::counted;
 use holdfast_meta::own_creds;
 use holdfast_proto::{FsErrno, ROOT_INO, pb};
 use std::collections::{BTreeMap, BTreeSet};

@@ -33,7 +33,7 @@ use futures::{StreamExt, TryStreamExt};
 use holdfast_backups::store::{Backup, Backups};
 use holdfast_blocks::{BlockError, Bucket, Listed};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::key_ring::KeyRing;
+use holdfast_daemon::credentials::key_ring::KeyRing;
 use holdfast_meta::MetaApi;
 use holdfast_proto::crash_points::{Point, crash_point};
 use holdfast_proto::limits::GARBAGE_SLICES_MAX;

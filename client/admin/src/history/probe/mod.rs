@@ -10,7 +10,7 @@ use crate::volume::objects::listing::with_short_deadline;
 use crate::volume::storage::reach;
 use futures::future::LocalBoxFuture;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
 use holdfast_proto::pb::{self, KeyRole, ProbeStep};

@@ -6,7 +6,7 @@ use holdfast_backups::store::{Backup, Backups, Stored, load_keys};
 use holdfast_blocks::codec::formats::DATA_KEY;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::key_ring::KeyRing;
+use holdfast_daemon::credentials::key_ring::KeyRing;
 use holdfast_proto::pb;
 use std::sync::Arc;
 

@@ -29,7 +29,7 @@ use holdfast_backups::store::{Backup, Backups, Stored, load_keys, locate};
 use holdfast_backups::survey::{Survey, warn_of_lost_state};
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::counted::{counted, files_and_directories};
+use holdfast_daemon::text::counted::{counted, files_and_directories};
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::check_admin;
 use holdfast_meta::config::MetaConfig;

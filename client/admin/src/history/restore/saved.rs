@@ -6,7 +6,7 @@ use crate::history::backup::cluster_id;
 use crate::{Operator, machines};
 use holdfast_backups::store::{Backup, Backups, Stored};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::certificate::{Identity, Role};
+use holdfast_daemon::credentials::certificate::{Identity, Role};
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::{ask_leader, certificates, revoke_key};
 use holdfast_meta::config::MetaConfig;

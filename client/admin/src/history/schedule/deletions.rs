@@ -3,7 +3,7 @@
 
 use super::{End, POLL, Runner, before};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::counted::counted;
+use holdfast_daemon::text::counted::counted;
 use holdfast_proto::{pb, role_keys};
 use holdfast_vfs::Jobs;
 use holdfast_volume::Volume;

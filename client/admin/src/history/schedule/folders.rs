@@ -3,7 +3,7 @@
 use super::{End, Runner, before, is_among};
 use crate::volume::storage::folders::Folders;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_proto::pb;
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -4,7 +4,7 @@
 //! Invariant: a process keeps the lock file locked while the file has its name. So a name in an unlocked file belongs
 //! to a process that has ended.
 
-use holdfast_daemon::random;
+use holdfast_daemon::process::random;
 use holdfast_meta::config::host;
 use std::fs::File;
 use std::io::read_to_string;

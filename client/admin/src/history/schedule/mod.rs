@@ -18,7 +18,7 @@ use futures::FutureExt;
 use futures::future::{LocalBoxFuture, Shared};
 use holdfast_blocks::object::rates::Rate;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::counted::counted;
+use holdfast_daemon::text::counted::counted;
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::check_admin;
 use holdfast_meta::checks::lease;

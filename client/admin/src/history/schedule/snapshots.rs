@@ -8,7 +8,7 @@ use crate::volume::series::Series;
 use crate::volume::tree::Tree;
 use holdfast_common::error::ClientError;
 use holdfast_common::schedule::Label;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_meta::MetaApi;
 use holdfast_proto::{pb, schedules};
 use std::time::Instant;

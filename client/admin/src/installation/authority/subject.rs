@@ -1,7 +1,7 @@
 //! Pure: reads what a renewal keeps of a certificate (RFC 5280, section 4.1). webpki shows no addresses.
 
 use core::net::IpAddr;
-use holdfast_daemon::certificate;
+use holdfast_daemon::credentials::certificate;
 use rcgen::{PublicKeyData, SignatureAlgorithm};
 use x509_parser::extensions::GeneralName;
 use x509_parser::x509::SubjectPublicKeyInfo;

@@ -11,9 +11,10 @@ use crate::time;
 use futures::StreamExt;
 use futures::future::LocalBoxFuture;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::findings::{self, Command, Finding, Kind, NotChecked, Remedy, Severity};
-use holdfast_daemon::nodes::NodeView;
-use holdfast_daemon::{certificate, tls};
+use holdfast_daemon::credentials::certificate;
+use holdfast_daemon::net::tls;
+use holdfast_daemon::status::findings::{self, Command, Finding, Kind, NotChecked, Remedy, Severity};
+use holdfast_daemon::status::nodes::NodeView;
 use holdfast_meta::admin::{check_admin, cluster_overview, leader_of};
 use holdfast_meta::config::{MetaConfig, TlsConfig};
 use holdfast_meta::{MetaApi, MetaClient, renewal};
@@ -184,7 +185,7 @@ fn of_certificate(tls: &TlsConfig, now: u64) -> Option<Finding> {
     if let Some(ending) = tls::ending(ends, now) {
         let severity = if ends <= now { Severity::Outage } else { Severity::AvailabilityAtRisk };
         // The cluster refuses an expired certificate, so only a machine with the authority can renew that.
-        let remedy = if ends > now || holdfast_daemon::machine::path().with_file_name("setup").exists() {
+        let remedy = if ends > now || holdfast_daemon::process::machine::path().with_file_name("setup").exists() {
             Command::Local("holdfast renew".to_owned()).into()
         } else {
             "invite this machine again, and let it join (docs/operate/install.md)".into()

@@ -5,7 +5,7 @@ use super::Report;
 use crate::volume::tree::Tree;
 use holdfast_common::error::ClientError;
 use holdfast_common::schedule::{AUTOMATIC, DIRECTORY, Label};
-use holdfast_daemon::findings::{Command, Finding, Kind, NotChecked, Remedy, Severity};
+use holdfast_daemon::status::findings::{Command, Finding, Kind, NotChecked, Remedy, Severity};
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::own_creds;
 use holdfast_meta::walk::Search;

@@ -2,7 +2,7 @@
 //! cluster which keys its machine has.
 
 use crate::history::backup::policy::FORGOTTEN;
-use holdfast_daemon::findings::{Finding, Kind, Severity};
+use holdfast_daemon::status::findings::{Finding, Kind, Severity};
 use holdfast_proto::checks::LEASE_S;
 use holdfast_proto::pb;
 

@@ -6,7 +6,7 @@ use super::{Attach, Layout, Mounts, Units, Work, bucket, mount_options, proxy, r
 use crate::lifecycle::destroy::{Destroyed, Destruction, volume_exists};
 use crate::{Operator, boxed};
 use holdfast_common::error::{ClientError, Context};
-use holdfast_daemon::counted::counted;
+use holdfast_daemon::text::counted::counted;
 use holdfast_meta::MetaClient;
 use holdfast_meta::config::host;
 use rustix::fs::{IFlags, Mode, OFlags, ioctl_getflags, ioctl_setflags};

@@ -19,7 +19,7 @@ use holdfast_blocks::codec::formats::DATA_KEY;
 use holdfast_blocks::codec::key::KeyFile;
 use holdfast_blocks::keys::volume_prefix;
 use holdfast_common::error::{ClientError, Context};
-use holdfast_daemon::key_ring::{self, KeyRing};
+use holdfast_daemon::credentials::key_ring::{self, KeyRing};
 use holdfast_proto::pb;
 use std::path::{Path, PathBuf};
 

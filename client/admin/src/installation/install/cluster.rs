@@ -5,7 +5,7 @@ use crate::installation::authority;
 use crate::installation::setup::nodes::Node;
 use crate::machines;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::certificate::{self, Identity, Role};
+use holdfast_daemon::credentials::certificate::{self, Identity, Role};
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::{Change, change, cluster_status, leader_of, no_leader};
 use holdfast_meta::config::MetaConfig;

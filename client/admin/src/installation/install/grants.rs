@@ -36,7 +36,7 @@ impl Grants {
         if !self.are_enforced && (scope.is_limited() || !scope.volumes.is_empty()) {
             return refuse(format!(
                 "this cluster does not enforce grants, so the client could do everything: first run `holdfast {}`",
-                holdfast_daemon::findings::ENFORCE_GRANTS
+                holdfast_daemon::status::findings::ENFORCE_GRANTS
             ));
         }
         if let Some(name) = scope.volumes.iter().find(|name| volumes.iter().all(|volume| volume.name != **name)) {

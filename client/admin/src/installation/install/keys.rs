@@ -6,7 +6,7 @@ use crate::history::backup::policy::FORGOTTEN;
 use holdfast_backups::store::load_keys;
 use holdfast_blocks::codec::key;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::key_ring;
+use holdfast_daemon::credentials::key_ring;
 use holdfast_proto::pb;
 use std::path::{Path, PathBuf};
 

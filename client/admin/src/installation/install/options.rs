@@ -5,7 +5,7 @@ use crate::installation::setup::nodes::Node;
 use crate::lifecycle::create;
 use holdfast_blocks::codec::key::KEY_VARIABLE;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::certificate::{Identity, Role};
+use holdfast_daemon::credentials::certificate::{Identity, Role};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 

@@ -3,7 +3,7 @@
 use super::Layout;
 use crate::installation::setup::{nodes, read};
 use holdfast_common::error::{ClientError, Context};
-use holdfast_daemon::env_file::{self, Setting};
+use holdfast_daemon::files::env_file::{self, Setting};
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::renewal;
 use std::collections::BTreeSet;

@@ -6,7 +6,7 @@ use super::{Guest, Layout, Revoke, Work, refuse, summary};
 use crate::installation::authority;
 use crate::{Operator, machines};
 use holdfast_common::error::{ClientError, Context};
-use holdfast_daemon::certificate::{self, Identity, Role};
+use holdfast_daemon::credentials::certificate::{self, Identity, Role};
 use holdfast_meta::admin::{certificates, cluster_status, revoke_key};
 use holdfast_meta::config::MetaConfig;
 use holdfast_proto::pb::{self, MachineChange};

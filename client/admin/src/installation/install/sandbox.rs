@@ -6,7 +6,7 @@ use super::{Work, files, refuse};
 use crate::installation::setup::{SHARED, nodes, read};
 use crate::volume::storage::reach::directory;
 use holdfast_common::error::{ClientError, Context};
-use holdfast_daemon::environment;
+use holdfast_daemon::process::environment;
 use holdfast_meta::config::MetaConfig;
 use holdfast_meta::{MetaClient, renewal};
 use std::os::unix::fs::MetadataExt;

@@ -3,7 +3,7 @@
 
 use core::net::IpAddr;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::certificate::{Identity, Role};
+use holdfast_daemon::credentials::certificate::{Identity, Role};
 use std::collections::BTreeSet;
 
 pub const PORT: u16 = 9460;

@@ -3,7 +3,7 @@
 //!
 //! `Settings::of` and `Settings::add_to` name every field, so a new setting does not compile until it has a place here.
 
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_proto::custody::BACKUP_INTERVAL_MAX_S;
 use holdfast_proto::limits::SCHEDULES_MAX;
 use holdfast_proto::name::cookie;

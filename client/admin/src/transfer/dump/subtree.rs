@@ -4,7 +4,7 @@
 use crate::transfer::bits::Bits;
 use crate::transfer::path_search::PathSearch;
 use holdfast_common::error::{ClientError, Context};
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_proto::ROOT_INO;
 use holdfast_proto::account::Account;
 use serde::Deserialize;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use holdfast_blocks::object::permissions::Permissions;
 use holdfast_common::HasIno;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_proto::FsErrno;
 use holdfast_proto::pb::{self, FileKind};
 use holdfast_proto::xattr::{self, ACL_ACCESS};

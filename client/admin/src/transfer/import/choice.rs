@@ -9,7 +9,7 @@ use crate::transfer::watched::Watched;
 use bytes::Bytes;
 use holdfast_blocks::object::source::{Entry, Listing, Source};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use std::collections::HashSet;
 
 /// Entries that wait for a read that works.

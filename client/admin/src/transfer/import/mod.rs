@@ -27,7 +27,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_blocks::object::permissions::Permissions;
 use holdfast_blocks::object::source::Entry;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::counted::counted;
+use holdfast_daemon::text::counted::counted;
 use holdfast_meta::admin::check_admin;
 use holdfast_meta::config::MetaConfig;
 use holdfast_proto::limits::IMPORTS_MAX;

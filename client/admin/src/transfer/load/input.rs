@@ -4,7 +4,7 @@ use super::sink::Sink;
 use super::{juicefs, lines};
 use flate2::bufread::MultiGzDecoder;
 use holdfast_common::error::{ClientError, Context};
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;

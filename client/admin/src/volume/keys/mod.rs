@@ -10,7 +10,7 @@ use crate::Operator;
 use crate::volume::storage::credentials::{from_file, their_end};
 use holdfast_blocks::object::MACHINE;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_meta::MetaClient;
 use holdfast_meta::admin::{Admin, ask_leader, check_admin};
 use holdfast_meta::config::MetaConfig;

@@ -10,7 +10,7 @@ use holdfast_blocks::codec::sums;
 use holdfast_blocks::keys::{BLOCKS_PREFIX, BlockName};
 use holdfast_blocks::object::Object;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::counted::counted;
+use holdfast_daemon::text::counted::counted;
 use holdfast_proto::pb;
 use std::sync::Arc;
 

@@ -6,7 +6,7 @@ use holdfast_backups::store::BACKUPS_PREFIX;
 use holdfast_blocks::keys::volume_prefix;
 use holdfast_blocks::object::privacy::Folder;
 use holdfast_common::error::{ClientError, Context};
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_meta::config::host;
 use holdfast_proto::pb;
 use std::path::Path;
@@ -24,7 +24,7 @@ pub struct Folders {
 impl Folders {
     /// Those in the volume's own bucket and in its replicas that this machine has. Empty if a directory hangs.
     pub async fn find(volume: pb::VolumeSettings, replicas: Vec<pb::Replica>) -> Vec<Folders> {
-        let search = holdfast_daemon::task::spawn_for_store(move || Folders::of(&volume, &replicas));
+        let search = holdfast_daemon::process::task::spawn_for_store(move || Folders::of(&volume, &replicas));
         tokio::time::timeout(SEARCH_TIMEOUT, search).await.ok().and_then(Result::ok).unwrap_or_default()
     }
 

@@ -10,7 +10,7 @@ use crate::volume::objects::sharing;
 use holdfast_blocks::codec::formats;
 use holdfast_blocks::keys::{PREFIX, volume_prefix};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_meta::config::MetaConfig;
 use holdfast_proto::ownership::OWNS;
 use holdfast_proto::pb;

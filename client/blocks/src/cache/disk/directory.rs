@@ -11,7 +11,7 @@ use crate::keys::BlockName;
 use crate::object::Body;
 use bytes::Bytes;
 use holdfast_common::metrics::DISK_LATE;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use std::fs::{self, File, FileTimes, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::ops::Range;

@@ -12,7 +12,7 @@ use crate::object::http::wire::{Connector, FORBID_OVERWRITE};
 use crate::object::http::witness::Witness;
 use crate::object::settings::{BucketUrl, MACHINE, Settings, bucket_url};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::text_file;
+use holdfast_daemon::files::text_file;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::AzureConfigKey;
 use object_store::gcp::{GcpCredential, GoogleCloudStorageBuilder, GoogleConfigKey};

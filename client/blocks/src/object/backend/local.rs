@@ -15,7 +15,7 @@ use crate::object::privacy::{self, MARKER};
 use crate::object::{Body, Cause, ObjectError, sizes};
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_proto::crash_points::{Point, crash_point};
 use std::fs::{self, File, OpenOptions};
 use std::io;

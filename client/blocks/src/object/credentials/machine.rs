@@ -6,7 +6,7 @@ use crate::object::MACHINE;
 use crate::object::settings::Settings;
 use async_trait::async_trait;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::{env_file, text_file};
+use holdfast_daemon::files::{env_file, text_file};
 use holdfast_proto::pb;
 use object_store::CredentialProvider;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential};

@@ -9,7 +9,7 @@ use crate::object::source::Listing;
 use crate::object::{ObjectError, aside};
 use async_trait::async_trait;
 use holdfast_common::random;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use nix::errno::Errno;
 use nix::unistd::{Whence, lseek};
 use std::ffi::{CStr, CString};

@@ -15,7 +15,7 @@ use crate::object::sizes::PAGE_BYTES;
 use crate::object::{Cause, ObjectError};
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
-use holdfast_daemon::random;
+use holdfast_daemon::process::random;
 use md5::{Digest, Md5};
 use object_store::client::{HttpClient, HttpConnector, HttpRequest};
 use object_store::path::Path;

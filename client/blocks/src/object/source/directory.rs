@@ -6,7 +6,7 @@ use crate::buffer::AlignedBuf;
 use crate::object::ObjectError;
 use crate::object::permissions::Permissions;
 use bytes::Bytes;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_proto::acl::ACL_BYTES_MAX;
 use holdfast_proto::import::check_key;
 use holdfast_proto::pb;

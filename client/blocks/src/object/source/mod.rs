@@ -16,7 +16,7 @@ use super::{ObjectError, Priority, aside};
 use bytes::Bytes;
 use futures::FutureExt;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_proto::import::check_key;
 use holdfast_proto::pb;
 use server::Server;

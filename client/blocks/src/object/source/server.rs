@@ -10,7 +10,7 @@ use crate::object::http::cleaner::Cleaner;
 use crate::object::{Cause, ObjectError};
 use bytes::Bytes;
 use futures::future::try_join_all;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_proto::import::{check_key, split_key};
 use holdfast_proto::pb;
 use object_store::path::Path;

@@ -19,7 +19,7 @@ use super::reply::InoMap;
 pub(super) use calls::LOCK_XATTR;
 use futures::future::BoxFuture;
 use holdfast_common::Ino;
-use holdfast_daemon::pool::Pool;
+use holdfast_daemon::process::pool::Pool;
 use holdfast_vfs::{Agent, AgentError, AgentFile, Outages, process::Status};
 use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socketpair};
@@ -94,7 +94,7 @@ fn c_string(text: impl Into<Vec<u8>>) -> CString {
 
 /// The kernel has no cached entry for it.
 fn random_name() -> CString {
-    c_string(format!(".holdfast-agent-{:016x}", holdfast_daemon::random::number()))
+    c_string(format!(".holdfast-agent-{:016x}", holdfast_daemon::process::random::number()))
 }
 
 /// Whether an outage of the cluster may have caused the error.

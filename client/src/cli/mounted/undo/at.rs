@@ -3,7 +3,7 @@
 use holdfast_admin::time;
 use holdfast_common::error::ClientError;
 use holdfast_common::schedule::DIRECTORY;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_fuse::control;
 use holdfast_proto::pb;
 use holdfast_trees::files::failed;

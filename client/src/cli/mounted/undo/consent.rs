@@ -2,8 +2,8 @@
 
 use crate::cli::owner::user_name;
 use holdfast_admin::time;
-use holdfast_daemon::counted::counted;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::counted::counted;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_fuse::control;
 use holdfast_proto::pb;
 use holdfast_trees::files::{path_below, patiently};

@@ -13,8 +13,8 @@ use consent::Proposal;
 use holdfast_admin::operator::Operator;
 use holdfast_admin::time;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::findings::quote_path;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::status::findings::quote_path;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::pb::FileKind;
 use holdfast_trees::files::failed;
@@ -122,7 +122,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     };
     let tree = Tree::open(&target).map_err(|error| failed(shown, &error))?;
     // Without a walk in the mount, each level has directories open.
-    holdfast_daemon::resources::allow_all_descriptors();
+    holdfast_daemon::process::resources::allow_all_descriptors();
     let mut run = Run {
         args,
         at,

@@ -1,8 +1,8 @@
 //! Hands the lines of one batch to their consumer. A consumer that does not read cannot keep a signal from ending it.
 
 use crate::cli::stop::Stop;
-use holdfast_daemon::printable::inert;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
+use holdfast_daemon::text::printable::inert;
 use holdfast_volume::Error;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;

@@ -11,7 +11,7 @@ use crate::{Fh, attr_of};
 use holdfast_common::error::ClientError;
 use holdfast_common::metrics;
 use holdfast_common::{HasIno, Ino};
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_data::{MAPPING_WRITER, SessionId};
 use holdfast_meta::own_creds;
 use holdfast_proto::pb;

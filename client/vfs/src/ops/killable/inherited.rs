@@ -5,7 +5,7 @@ use super::{Killable, Undelivered};
 use crate::abandoned::{Footprint, Kind};
 use crate::{Caller, Fh, RequestState, Vfs};
 use holdfast_common::error::ClientError;
-use holdfast_daemon::task;
+use holdfast_daemon::process::task;
 use holdfast_notes::kinds::Abandoned;
 use holdfast_proto::bugs::{Bug, planted};
 use std::sync::Arc;

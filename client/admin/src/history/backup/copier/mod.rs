@@ -34,8 +34,8 @@ use crate::Operator;
 use heartbeats::Heartbeats;
 use holdfast_blocks::replica::named;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::counted::counted;
-use holdfast_daemon::key_ring::KeyRing;
+use holdfast_daemon::credentials::key_ring::KeyRing;
+use holdfast_daemon::text::counted::counted;
 use holdfast_meta::MetaClient;
 use holdfast_meta::config::MetaConfig;
 use holdfast_volume::layers::owner::Guard;
@@ -81,7 +81,7 @@ impl Copier {
         upload_limit: Option<u64>,
         operator: Arc<dyn Operator>,
     ) -> Result<Copier, ClientError> {
-        holdfast_daemon::resources::allow_all_descriptors();
+        holdfast_daemon::process::resources::allow_all_descriptors();
         let (job, status) = Job::connect(config, volume, options, operator).await?;
         let heartbeats = Heartbeats::new(job.meta.clone(), named(&status, replica)?.clone(), upload_limit);
         remark_on_imports(&status, "no replica gets", &*job.operator);

@@ -19,7 +19,7 @@ use crate::volume::records::Record;
 use holdfast_backups::store::{BACKUPS_PREFIX, Backup, Backups, keys_of};
 use holdfast_blocks::replica::settings_in;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::counted::counted;
+use holdfast_daemon::text::counted::counted;
 use holdfast_proto::custody::{HOUR_S, have_backups_expired};
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::pb;

@@ -5,7 +5,7 @@ use crate::transfer::load::pieces::{self, Pieces};
 use crate::transfer::load::sink::{Extent, Head, Sink};
 use bytes::Bytes;
 use holdfast_common::error::ClientError;
-use holdfast_daemon::printable::AsPrintable;
+use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_proto::account::Account;
 use holdfast_proto::acl::{self, Acl};
 use holdfast_proto::limits::ACCOUNTS_MAX;

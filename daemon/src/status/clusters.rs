@@ -1,7 +1,7 @@
 //! Pure: which cluster a client means if its addresses lead to several, and the nodes of the others. Mounts and
 //! commands choose by the same rule, so they agree.
 
-use crate::nodes::{NodeError, NodeView};
+use crate::status::nodes::{NodeError, NodeView};
 use std::collections::BTreeMap;
 
 /// What the node at one address of META says of its cluster.

@@ -9,7 +9,7 @@ pub mod volume;
 pub use kind::Kind;
 pub use remedy::{Command, Remedy, quote, quote_path};
 
-use crate::nodes::{self, NodeView};
+use crate::status::nodes::{self, NodeView};
 use holdfast_proto::pb;
 use serde_json::{Value, json};
 

@@ -2,8 +2,8 @@
 //! sd-daemon(3)), so that `journalctl -p err` shows errors. A service writes through queues (`never_block`). Other
 //! commands write directly, and so lose no line.
 
-use crate::log_queue::{self, LineKind, LogQueue};
-use crate::printable::inert;
+use crate::logging::log_queue::{self, LineKind, LogQueue};
+use crate::text::printable::inert;
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fs::File;
 use std::io::{self, Write};
@@ -117,7 +117,7 @@ impl Stderr {
 
 /// Prints the error that ends a program, as `eprintln!` does, but without the secrets that the program was given.
 pub fn print_error(text: &str) {
-    let text = crate::secret::hide_given(text);
+    let text = crate::credentials::secret::hide_given(text);
     // Fails if nobody reads standard error any more.
     let _ = writeln!(Stderr::new().at(Priority::Error, LineKind::Error), "{}", inert(&text));
 }

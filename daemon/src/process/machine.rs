@@ -1,9 +1,10 @@
 //! Defaults for all commands of a machine: lines NAME=VALUE in /etc/holdfast/client.env, which `holdfast setup` writes.
 //! Variables of the environment win.
 
-use crate::env_file::{self, Setting};
-use crate::text_file::{self, Mistake};
-use crate::{environment, journal};
+use crate::files::env_file::{self, Setting};
+use crate::files::text_file::{self, Mistake};
+use crate::logging::journal;
+use crate::process::environment;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 

@@ -40,7 +40,7 @@ fn read_limit(file: &Path) -> Option<u64> {
 
 /// The limit with the least room now: that of a cgroup, with all its processes, or the machine's, with this process.
 pub fn usage() -> Usage {
-    let machine = Usage { used_bytes: crate::resources::resident_bytes(), limit_bytes: machine_bytes() };
+    let machine = Usage { used_bytes: crate::process::resources::resident_bytes(), limit_bytes: machine_bytes() };
     let of_cgroup = |file: PathBuf| {
         let limit_bytes = read_limit(&file).filter(|limit| *limit < machine.limit_bytes)?;
         let stat = fs::read_to_string(file.with_file_name("memory.stat")).ok()?;

@@ -2,8 +2,9 @@
 
 use super::Severity::{Advice, AvailabilityAtRisk, DataAtRisk, Outage};
 use super::{Command, Finding, Kind, NotChecked, Remedy, Severity, losses};
-use crate::units::show_size;
-use crate::{show, token};
+use crate::credentials::token;
+use crate::status::show;
+use crate::text::units::show_size;
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::pb::{self, Check, ProbeStep, VolumeStatusReply};
 use holdfast_proto::{checks, custody, probes, replicas, schedules, usage};

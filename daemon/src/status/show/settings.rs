@@ -1,7 +1,7 @@
 //! Pure: the settings of a volume. They show the names of credentials and the ids of access keys, but no secret.
 
 use super::time;
-use crate::access_key;
+use crate::credentials::access_key;
 use holdfast_proto::{limits, pb, role_keys};
 use serde::Serialize;
 use serde_json::{Value, json};

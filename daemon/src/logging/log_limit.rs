@@ -2,8 +2,8 @@
 //!
 //! Invariant: audit lines and the levels `debug` and `trace` always pass. So does each line of a command that ends.
 
-use crate::journal;
-use crate::log_queue::LineKind;
+use crate::logging::journal;
+use crate::logging::log_queue::LineKind;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::fmt::Debug;

@@ -1,6 +1,7 @@
 //! Reads a file that has a key. One that every user can read is refused, unless that would stop a running service.
 
-use crate::{secret, text_file};
+use crate::credentials::secret;
+use crate::files::text_file;
 use std::fs::{self, File, Metadata, Permissions};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -61,7 +62,7 @@ fn close_or_refuse(path: &Path, file: &Metadata) -> io::Result<()> {
     if !is_unit {
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, OPEN));
     }
-    let remark = |what: String| crate::journal::print_error(&format!("{}: {what}", path.display()));
+    let remark = |what: String| crate::logging::journal::print_error(&format!("{}: {what}", path.display()));
     match fs::set_permissions(path, Permissions::from_mode(file.mode() & 0o770)) {
         Ok(()) => remark("every user of this machine could read this key, so it was closed to them".to_owned()),
         Err(error) => TOLD.call_once(|| remark(format!("{OPEN} (this unit cannot: {error})"))),

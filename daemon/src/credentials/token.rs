@@ -1,6 +1,6 @@
 //! Pure: the names of tokens and of their proxies (client/proxy/src/tokens.md).
 
-use crate::certificate::{Identity, Role, is_key_id};
+use crate::credentials::certificate::{Identity, Role, is_key_id};
 use aws_lc_rs::digest::{SHA256, digest};
 use holdfast_proto::pb;
 

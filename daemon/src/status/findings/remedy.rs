@@ -1,6 +1,6 @@
 //! Pure: what ends a finding. Once its advice is followed, the commands of a remedy do that as they are printed.
 
-use crate::printable::is_obeyed;
+use crate::text::printable::is_obeyed;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {

@@ -1,8 +1,9 @@
 //! Pure: what the nodes say of themselves, as JSON and as warnings. The command line and the page show the same.
 
-use crate::findings::{self, Finding, Kind};
-use crate::sickness::Sickness;
-use crate::{clusters, tls};
+use crate::net::tls;
+use crate::status::clusters;
+use crate::status::findings::{self, Finding, Kind};
+use crate::status::sickness::Sickness;
 use holdfast_proto::pb;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Pure: lines NAME=VALUE. A line means what it means to systemd (EnvironmentFile=). What the shell and files of
 //! profiles add is understood too: `export`, a comment behind a value, lower-case names and `[sections]`.
 
-use crate::text_file::{Mistake, check_value, without_comment};
+use crate::files::text_file::{Mistake, check_value, without_comment};
 
 const NO_PAIR: &str = "it is not of the form NAME=VALUE";
 const OPEN_QUOTE: &str = "the value has no closing quote";

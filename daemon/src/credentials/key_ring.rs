@@ -1,7 +1,8 @@
 //! Keys in files, and what they encrypt: AES-256-GCM. A value is bound to its place (`context`): at another place it
 //! does not decrypt.
 
-use crate::{key_file, secret, text_file};
+use crate::credentials::secret;
+use crate::files::{key_file, text_file};
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::digest::{SHA256, digest};
 use std::fmt;
@@ -140,7 +141,7 @@ impl KeyRing {
 
     /// Adds the keys of this machine's key files. Only for decrypting: they belong to different volumes.
     pub fn with_those_of_machine(mut self) -> KeyRing {
-        let rings = crate::machine::key_files().into_iter().filter_map(|file| KeyRing::load(&file).ok());
+        let rings = crate::process::machine::key_files().into_iter().filter_map(|file| KeyRing::load(&file).ok());
         self.0.extend(rings.flat_map(|ring| ring.0));
         self
     }
@@ -163,7 +164,7 @@ impl KeyRing {
     /// Key id, nonce, encrypted value and tag. None without a key, and for values of many gigabytes.
     pub fn seal(&self, context: &str, value: &[u8]) -> Option<Vec<u8>> {
         let newest = self.0.first()?;
-        let nonce = crate::random::bytes::<NONCE_LEN>();
+        let nonce = crate::process::random::bytes::<NONCE_LEN>();
         let mut sealed = value.to_vec();
         let with = Nonce::assume_unique_for_key(nonce);
         newest.key.seal_in_place_append_tag(with, Aad::from(context.as_bytes()), &mut sealed).ok()?;

@@ -1,7 +1,7 @@
 //! Pure: the state of a volume, and its sessions.
 
 use super::{CacheGroup, Settings, Usage, cache_group, settings, time, usage};
-use crate::{access_key, gateway_name};
+use crate::credentials::{access_key, gateway_name};
 use holdfast_proto::date::rfc3339;
 use holdfast_proto::{checks, pb, probes, role_keys, schedules};
 use serde::Serialize;

@@ -3,7 +3,7 @@
 //!
 //! tokio panics if it has no thread for blocking work and cannot start one. After `start_runtime`, that cannot happen.
 
-use crate::pool::{Pool, PoolConfig};
+use crate::process::pool::{Pool, PoolConfig};
 use futures::FutureExt;
 use std::any::Any;
 use std::io;

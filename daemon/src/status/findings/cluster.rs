@@ -2,9 +2,10 @@
 
 use super::Severity::{Advice, AvailabilityAtRisk, Outage};
 use super::{Command, ENFORCE_GRANTS, Finding, Kind};
-use crate::nodes::{self, NodeView, leader_of};
-use crate::units::show_size;
-use crate::{clusters, tls};
+use crate::net::tls;
+use crate::status::clusters;
+use crate::status::nodes::{self, NodeView, leader_of};
+use crate::text::units::show_size;
 use holdfast_proto::pb;
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
 //! Reads certificates and private keys, as `text_file` reads any file. The result has only whole blocks of PEM, in the
 //! form that every library takes.
 
-use crate::text_file::{self, Mistake};
+use crate::files::text_file::{self, Mistake};
 use std::io;
 use std::path::Path;
 
@@ -21,7 +21,7 @@ pub enum Wanted {
 pub fn read(path: &Path, wanted: Wanted) -> io::Result<String> {
     let text = match wanted {
         Wanted::Certificate => text_file::read(path)?,
-        Wanted::Key => crate::key_file::read(path).or_else(|error| {
+        Wanted::Key => crate::files::key_file::read(path).or_else(|error| {
             // A certificate in place of the key is open to all, but that is not the mistake.
             if error.kind() == io::ErrorKind::PermissionDenied {
                 blocks(&text_file::read_from_disk(path)?, wanted)?;
