@@ -30,7 +30,7 @@ const FILES: &[&str] = &[
     "changes.proto",
     "digest.proto",
     "undo.proto",
-    "guess.proto",
+    "prefetch.proto",
     "listing.proto",
     "control.proto",
     "meta.proto",

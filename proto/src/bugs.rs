@@ -60,8 +60,8 @@ pub enum Bug {
     ForgottenInterest,
     /// metad: only the writer waits for a recall. Others see the change at once.
     NarrowBarrier,
-    /// metad: it does not record the leases that come with a guess, so it never recalls them.
-    UnrecordedGuess,
+    /// metad: it does not record the leases that come with a prefetch, so it never recalls them.
+    UnrecordedPrefetch,
     /// Mount: it offers a larger size only in replies, which the kernel may ignore.
     UnpushedSize,
     /// Mount: a reply shows a larger size while the kernel has the old last page.
@@ -153,7 +153,7 @@ impl Bug {
         ("unasked-reader", Bug::UnaskedReader),
         ("forgotten-interest", Bug::ForgottenInterest),
         ("narrow-barrier", Bug::NarrowBarrier),
-        ("unrecorded-guess", Bug::UnrecordedGuess),
+        ("unrecorded-prefetch", Bug::UnrecordedPrefetch),
         ("unpushed-size", Bug::UnpushedSize),
         ("size-before-pages", Bug::SizeBeforePages),
         ("open-without-refresh", Bug::OpenWithoutRefresh),

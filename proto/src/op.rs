@@ -3,13 +3,13 @@
 //! compile before it has its line.
 
 use crate::custody::CATALOG_ENTRIES_MAX;
-use crate::guess::LIST_MAX;
 use crate::limits::{
     ACCOUNTS_MAX, BACKGROUND_BATCH_MAX, COMMIT_SLICES_MAX, IMPORTS_MAX, LOCK_OWNERS_MAX, LOCKS_FILE_MAX,
     MOVE_DEPTH_MAX, PACK_PIECES_MAX, STEPS_MAX, UNLINKS_MAX, UNTRASHES_MAX, UNWRITTEN_MAX,
 };
 use crate::listing::STARTS_MAX;
 use crate::pb::{self, mutation, query};
+use crate::prefetch::LIST_MAX;
 
 /// A mutation. Its reply is stored for its (session, slot, seq), so that a retry gets the same one.
 pub trait Op: Clone + Send + 'static {
@@ -228,7 +228,8 @@ table! { Ask, query, Ask, ask_name, ask_sender, ask_lists:
         [files <= BACKGROUND_BATCH_MAX, closed <= BACKGROUND_BATCH_MAX];
     DigestsQuery => Digests, "digests", DigestsReply, Session, [];
     RemovalsQuery => Removals, "removals", RemovalsReply, Session, [dirs <= STARTS_MAX];
-    GuessQuery => Guess, "guess", GuessReply, Session, [starts <= LIST_MAX, known <= LIST_MAX, unwanted <= LIST_MAX];
+    PrefetchQuery => Prefetch, "guess", PrefetchReply, Session,
+        [starts <= LIST_MAX, known <= LIST_MAX, unwanted <= LIST_MAX];
     ListingsQuery => Listings, "listings", ListingsReply, Session, [starts <= STARTS_MAX];
     TokensQuery => Tokens, "tokens", TokensReply, Session, [];
     ProxyQuery => Proxy, "proxy", ProxyReply, Session, [];

@@ -158,8 +158,8 @@ def cold(top: Path, line: Line, work: str, options: list[str]) -> str:
 
         first = timed(once)
         asked = json.loads(run(BIN / "holdfast", "stats", place, "--json"))["metadata"]
-        queries, guesses = (sum(asked.get(it, {}).get("count", 0) for it in kinds) for kinds in (QUERIES, ["guess"]))
-        return f"{first:.2f}, {timed(once):.2f} ({queries} + {guesses})"
+        queries, prefetches = (sum(asked.get(it, {}).get("count", 0) for it in kinds) for kinds in (QUERIES, ["guess"]))
+        return f"{first:.2f}, {timed(once):.2f} ({queries} + {prefetches})"
 
 
 def writer(top: Path, home: Path, readers_count: int) -> str:
@@ -204,7 +204,7 @@ def main() -> None:
         if "linked" in args.works:
             run("uv", "pip", "install", "--cache-dir", home / "uv", "--link-mode", "hardlink", "--compile-bytecode",
                 "--python", sys.executable, "--target", home / "linked", "pandas")
-        print("Seconds of a first and a second run (queries + guesses of the first)\n")
+        print("Seconds of a first and a second run (queries + prefetches of the first)\n")
         print("| work |", " | ".join(columns), "|\n|---|" + "---|" * len(columns))
         for work in (work for work in args.works if work in WORKS):
             cells = []

@@ -126,7 +126,7 @@ def measure(base: Path, delay_ms: int, rounds: int, words: list[str]) -> dict[st
                 system.mount_anew()
                 store.sent_bytes()
                 seconds = timed(partial(run, *command, cwd=system.mount_point, env=environment))
-                # Guesses that are still under way count too.
+                # Prefetches that are still under way count too.
                 time.sleep(0.5)
                 runs.append((seconds, store.sent_bytes() / MIB))
             column[name] = "{:.1f} s, {:.0f} MiB".format(*map(statistics.median, zip(*runs, strict=True)))

@@ -419,9 +419,9 @@ fn listings(random: &mut StdRng, ino: u64) -> pb::ListingsQuery {
     pb::ListingsQuery { starts: starts.into(), detail: random.random_range(0..5) }
 }
 
-fn guess(random: &mut StdRng, ino: u64) -> pb::GuessQuery {
-    pb::GuessQuery {
-        starts: vec![pb::GuessStart { ino, after: number(random) }],
+fn prefetch(random: &mut StdRng, ino: u64) -> pb::PrefetchQuery {
+    pb::PrefetchQuery {
+        starts: vec![pb::PrefetchStart { ino, after: number(random) }],
         known: vec![number(random)],
         unwanted: vec![number(random)],
         budget: small(random),
@@ -482,7 +482,7 @@ pub fn ask(random: &mut StdRng) -> Ask {
             closed: vec![ino],
         }),
         19 => Ask::Digests(pb::DigestsQuery { ino, after: number(random) }),
-        20 => Ask::Guess(guess(random, ino)),
+        20 => Ask::Prefetch(prefetch(random, ino)),
         21 => Ask::OrphanUse(pb::OrphanUseQuery { ino }),
         22 => Ask::Listings(listings(random, ino)),
         23 => Ask::Who(pb::WhoQuery { ino, inquiry: number(random), asker: None }),

@@ -88,8 +88,8 @@ impl State {
         if random.random_range(0..3) == 0 {
             let (creds, ask) = (Some(hostile::creds(random)), Some(hostile::ask(random)));
             let query = pb::Query { session, key: key(), creds, ask, ..Default::default() };
-            if let Some(pb::query::Ask::Guess(ask)) = &query.ask {
-                let mut walk = query::guess::Walk::new(&query, ask);
+            if let Some(pb::query::Ask::Prefetch(ask)) = &query.ask {
+                let mut walk = query::prefetch::Walk::new(&query, ask);
                 while !walk.is_over() {
                     walk.step(&self.pairs, 0, &mut |_| true)?;
                 }

@@ -67,9 +67,9 @@ impl Plan {
         if self.is_every(CROWD_EVERY, CROWD_EVERY - 1) { CROWD } else { CLIENTS }
     }
 
-    /// Further clients. The leader guesses only what has been quiet for a second, which short runs lack.
-    pub fn guessers_count(&self) -> u64 {
-        if self.is_long() || self.is_calm() { crate::guesses::CLIENTS } else { 0 }
+    /// Further clients. The leader prefetches only what has been quiet for a second, which short runs lack.
+    pub fn prefetchers_count(&self) -> u64 {
+        if self.is_long() || self.is_calm() { crate::prefetches::CLIENTS } else { 0 }
     }
 
     pub fn has_backup(&self) -> bool {

@@ -23,8 +23,8 @@ pub enum Planted {
     HastyRepair,
     /// A backup that follows a volume keeps the records that were removed.
     ForgottenRemovals,
-    /// A client gives guessed leases back, and goes on to answer from them.
-    KeptGuess,
+    /// A client gives prefetched leases back, and goes on to answer from them.
+    KeptPrefetch,
     /// A client confirms the recall of an inode, and goes on to answer with it.
     KeptInode,
 }

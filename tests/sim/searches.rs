@@ -89,8 +89,8 @@ fn a_backup_that_keeps_removed_records_is_caught() {
 }
 
 #[test]
-fn a_guess_that_is_used_after_its_return_is_caught() {
-    caught(Planted::KeptGuess, &["a lease shows the old"]);
+fn a_prefetch_that_is_used_after_its_return_is_caught() {
+    caught(Planted::KeptPrefetch, &["a lease shows the old"]);
 }
 
 #[test]

@@ -16,8 +16,8 @@ pub const LEADER_REMOVED: &str = "leaders removed";
 pub const REPLACED: &str = "lost disks replaced";
 pub const LEADER_REPLACED: &str = "leaders' lost disks replaced";
 pub const FOLLOWED: &str = "questions answered by a follower";
-pub const GUESSED: &str = "directories guessed";
-pub const GUESS_RETURNED: &str = "guesses given back";
+pub const PREFETCHED: &str = "directories prefetched";
+pub const PREFETCH_RETURNED: &str = "prefetches given back";
 pub const LEASED: &str = "paths that leases answered";
 pub const AHEAD: &str = "operations done ahead of the cluster";
 pub const AHEAD_READ: &str = "questions that an owner answered itself";
@@ -57,8 +57,8 @@ pub const ALL: [&str; 32] = [
     REPLACED,
     LEADER_REPLACED,
     FOLLOWED,
-    GUESSED,
-    GUESS_RETURNED,
+    PREFETCHED,
+    PREFETCH_RETURNED,
     LEASED,
     AHEAD,
     AHEAD_READ,

@@ -4,9 +4,9 @@ use crate::admin::Admin;
 use crate::ahead::Ahead;
 use crate::carry::Port;
 use crate::client::{Client, Crowd};
-use crate::guesses;
 use crate::net::Net;
 use crate::plan::Plan;
+use crate::prefetches;
 use crate::repair::Progress;
 use crate::world::TICK;
 use rand::rngs::StdRng;
@@ -39,9 +39,9 @@ pub fn start(
     if plan.has_backup() {
         runtime.spawn(admin().back_up());
     }
-    let tree = Arc::new(guesses::Tree::default());
-    for id in 0..plan.clients_count() + plan.guessers_count() {
-        let (guesser, tree) = (id.checked_sub(plan.clients_count()), tree.clone());
+    let tree = Arc::new(prefetches::Tree::default());
+    for id in 0..plan.clients_count() + plan.prefetchers_count() {
+        let (prefetcher, tree) = (id.checked_sub(plan.clients_count()), tree.clone());
         let (rng, repair) = (StdRng::seed_from_u64(rng.random()), repair.clone());
         let mut client = Client::new(id, port(FIRST_CLIENT + id), servers.clone(), crowd.clone(), rng);
         if id == 1 && (repair.is_some() || plan.has_backup()) {
@@ -56,8 +56,8 @@ pub fn start(
             while repair.as_ref().is_some_and(|repair| !repair.is_restored.load(Ordering::SeqCst)) {
                 tokio::time::sleep(Duration::from_millis(TICK)).await;
             }
-            match guesser {
-                Some(number) => guesses::run(client, tree, number == 0).await,
+            match prefetcher {
+                Some(number) => prefetches::run(client, tree, number == 0).await,
                 None => client.run().await,
             }
         });

@@ -128,7 +128,7 @@ impl World {
             wrong: Vec::new(),
             is_long: plan.is_long(),
             has_lasting_condition: plan.has_lasting_condition(),
-            clients_count: plan.clients_count() + plan.guessers_count(),
+            clients_count: plan.clients_count() + plan.prefetchers_count(),
             starts_count: 0,
         }
     }

@@ -2,6 +2,7 @@
 //! the servers.
 
 mod absent_disk;
+mod bucket_warnings;
 mod clouds;
 mod connections;
 mod contract;
@@ -10,7 +11,6 @@ mod export;
 mod faults;
 mod folders;
 mod google;
-mod habits;
 mod import;
 mod mounts;
 mod objbench;

@@ -3,7 +3,7 @@
 
 use super::model_test::{fixture, read_all, small};
 use super::testing::{self, FileCalls};
-use super::{DataConfig, Scope, Tuning, Unsaved};
+use super::{DataConfig, OnFailure, Scope, Tuning};
 use bytes::Bytes;
 use holdfast_blocks::object::{Policy, Store};
 use holdfast_common::Ino;
@@ -125,7 +125,7 @@ async fn what_a_close_cannot_save_stays_until_another_client_changes_the_file() 
         let file = f.data.open(&f.meta.create(INO));
         f.fault.set_puts_fail(true);
         f.data.write(&file, 0, fill(9, 10)).await.expect("taken");
-        assert!(f.data.flusher.flush_handle(&file, Unsaved::GoesIfOwn).await.is_err());
+        assert!(f.data.flusher.flush_handle(&file, OnFailure::DiscardIfOwn).await.is_err());
         f.data.release(file).await;
         assert_eq!(f.data.files.unsaved_files(), [(INO, 10)]);
         is_superseded.then(|| f.meta.truncate(INO, 3));
@@ -142,11 +142,12 @@ async fn after_a_loss_everything_fails_until_the_last_handle_is_released() {
     let file = f.data.open(&f.meta.create(INO));
     f.fault.set_puts_fail(true);
     f.data.write(&file, 0, fill(9, 10)).await.expect("taken");
-    assert!(f.data.flusher.flush_handle(&file, Unsaved::Goes).await.is_err(), "a library ends its lock");
+    assert!(f.data.flusher.flush_handle(&file, OnFailure::Discard).await.is_err(), "a library ends its lock");
     f.fault.set_puts_fail(false);
     for _ in 0..2 {
         assert!(
-            f.data.flusher.flush_handle(&file, Unsaved::GoesIfOwn).await.is_err() && f.data.flush(&file).await.is_err()
+            f.data.flusher.flush_handle(&file, OnFailure::DiscardIfOwn).await.is_err()
+                && f.data.flush(&file).await.is_err()
         );
         assert!(f.data.write(&file, 10, fill(9, 10)).await.is_err() && f.data.read(&file, 0, 1).await.is_err());
     }

@@ -8,8 +8,8 @@ use crate::loss::Losses;
 use crate::reclaimer::DeletionGuard;
 use crate::slice_ids::SliceIds;
 use crate::{
-    Aim, Cut, Data, DropEpoch, Limit, Near, OpenFile, Payload, Prefetcher, Scope, Seek, SessionId, Sharing, Shown,
-    Times, Unsaved, WrittenBy,
+    Aim, Cut, Data, DropEpoch, Limit, Near, OnFailure, OpenFile, Payload, Prefetcher, Scope, Seek, SessionId, Sharing,
+    Shown, Times, WrittenBy,
 };
 use bytes::Bytes;
 use delegate::delegate;
@@ -104,7 +104,7 @@ impl Data {
             #[call(flush)]
             pub async fn flush_scope(&self, scope: Scope) -> Result<(), ClientError>;
             pub async fn flush_handle(
-                &self, file: &OpenFile, unsaved: Unsaved
+                &self, file: &OpenFile, on_failure: OnFailure
             ) -> Result<Option<pb::Attr>, ClientError>;
             pub fn pages_dropped(&self, ino: Ino, epoch: DropEpoch);
             pub async fn quiet(&self, ino: Ino) -> Option<OwnedMutexGuard<()>>;

@@ -41,7 +41,7 @@ use writer::Writer;
 pub use config::{DataConfig, Tuning};
 pub use fetcher::Seek;
 pub use file_state::{Limit, Sharing, Shown, Times};
-pub use flusher::{Cut, Scope, Unsaved};
+pub use flusher::{Cut, OnFailure, Scope};
 pub use open_file::{OpenFile, Reading};
 pub use owners::Owners;
 pub use page_bases::DropEpoch;

@@ -2,7 +2,7 @@
 //! programs of Holdfast itself.
 //!
 //! A `Reader` finds the owner of a block by `placement`, and asks it over a connection of its `pool`. A `Member`
-//! answers from its shelf. Between them are `wire` and `tls`.
+//! answers from its cache. Between them are `wire` and `tls`.
 //!
 #![doc = include_str!("cache-groups.md")]
 

@@ -57,7 +57,7 @@ pub struct MetaClient {
     frozen: Option<Arc<dyn Frozen>>,
     leases: Option<Arc<Leases>>,
     wire: Wire,
-    /// Runs the guesses.
+    /// Runs the prefetches.
     runtime: tokio::runtime::Handle,
     writeback: Option<Arc<Writeback>>,
     reader: Option<Reader>,
@@ -193,7 +193,7 @@ impl MetaClient {
             let answered = |reply| Answered { reply: Ok(reply), log_index: NO_LOG_INDEX, lease: 0 };
             return finish(name, limits.began, state.answer(creds, ask).await.map(answered));
         }
-        let may_be_cached = bound && (leases::can_answer(&ask) || leases::guesses::is_for_content(&ask));
+        let may_be_cached = bound && (leases::can_answer(&ask) || leases::prefetch::is_for_content(&ask));
         if let Some(leases) = self.leases.as_ref().filter(|_| may_be_cached) {
             return self.query_leased(leases, creds, ask, limits).await;
         }

@@ -82,7 +82,7 @@ use file_uses::FileUses;
 use futures::future::BoxFuture;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_data::{Data, Unsaved};
+use holdfast_data::{Data, OnFailure};
 use holdfast_meta::Meta;
 use holdfast_notes::Notes;
 use holdfast_proto::{FsErrno, Name, pb};
@@ -232,7 +232,7 @@ impl Vfs {
         Box::pin(async move {
             let mut clean = true;
             for (fh, handle) in self.files.take_files() {
-                let flushed = self.data.flush_handle(&handle.file, Unsaved::StaysAtSync).await;
+                let flushed = self.data.flush_handle(&handle.file, OnFailure::KeepAndReport).await;
                 self.data.release(handle.file.clone()).await;
                 if let Err(error) = flushed
                     && self.data.dirty_size(handle.ino).is_none()

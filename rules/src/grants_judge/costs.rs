@@ -10,7 +10,7 @@ use bytes::Bytes;
 use holdfast_proto::limits::*;
 use holdfast_proto::op::{List, Sender, ask_lists, ask_name, op_lists, op_name, op_sender};
 use holdfast_proto::pb::{self, mutation::Op, query::Ask};
-use holdfast_proto::{FsErrno, Op as _, ROOT_INO, guess, listing};
+use holdfast_proto::{FsErrno, Op as _, ROOT_INO, listing, prefetch};
 use std::cell::Cell;
 
 /// That takes a node some tens of milliseconds.
@@ -197,9 +197,9 @@ impl Worst {
                 ask.files = self.files(chains, BACKGROUND_BATCH_MAX, |ino| self.version(ino));
                 ask.closed = vec![heavy; BACKGROUND_BATCH_MAX];
             }
-            Ask::Guess(ask) => {
-                ask.starts = vec![Default::default(); guess::LIST_MAX];
-                (ask.known, ask.unwanted) = (vec![dir; guess::LIST_MAX], vec![dir; guess::LIST_MAX]);
+            Ask::Prefetch(ask) => {
+                ask.starts = vec![Default::default(); prefetch::LIST_MAX];
+                (ask.known, ask.unwanted) = (vec![dir; prefetch::LIST_MAX], vec![dir; prefetch::LIST_MAX]);
             }
             _ => {}
         }

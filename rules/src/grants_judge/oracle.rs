@@ -5,7 +5,7 @@ use super::world::{Guard, State, VOLUME, World};
 use crate::apply::clone::workshop;
 use crate::apply::tree::{home, trash};
 use crate::apply::{Outcome, Verdict, invariants};
-use crate::query::{self, guess::Walk};
+use crate::query::{self, prefetch::Walk};
 use crate::store::change_record::Changes;
 use crate::store::codec::Record;
 use crate::store::inode_record::{Inode, SlicePiece};
@@ -25,8 +25,8 @@ fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), String
 /// Answers as the leader does. Also returns the owners that it would ask for directories.
 fn answer(state: &State, query: &pb::Query) -> (Verdict, Vec<(u64, u64)>) {
     let mut verdict = query::answer(state, query).expect("answers");
-    if let (Some(Ask::Guess(guess)), Verdict::Reply(_)) = (&query.ask, &verdict) {
-        let mut walk = Walk::new(query, guess);
+    if let (Some(Ask::Prefetch(prefetch)), Verdict::Reply(_)) = (&query.ask, &verdict) {
+        let mut walk = Walk::new(query, prefetch);
         while !walk.is_over() {
             walk.step(state, 1, &mut |_| true).expect("reads");
         }

@@ -234,9 +234,9 @@ generators! { ASKS, blank_asks, Ask:
     },
     Digests => |d| pb::DigestsQuery { ino: d.dir(), after: 0 },
     Removals => |d| pb::RemovalsQuery { dirs: d.some(Draw::dir), of_all: true, ..Default::default() },
-    Guess => |d| {
-        let starts = d.some(|d| pb::GuessStart { ino: d.dir(), after: 0 });
-        pb::GuessQuery { starts, budget: 1 << 16, with_pieces: true, ..Default::default() }
+    Prefetch => |d| {
+        let starts = d.some(|d| pb::PrefetchStart { ino: d.dir(), after: 0 });
+        pb::PrefetchQuery { starts, budget: 1 << 16, with_pieces: true, ..Default::default() }
     },
     Listings => |d| {
         let starts = d.some(|d| pb::ListingStart { ino: d.dir(), after: 0 });

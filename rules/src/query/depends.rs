@@ -37,7 +37,7 @@ pub fn of_query(ask: &Ask, verdict: &Verdict) -> Depends {
         // Nor does one cover locks and open files.
         Ask::OwnQuotas(_) | Ask::Who(_) => return Depends::On(Vec::new()),
         // It leaves out the directories that have an open change.
-        Ask::Guess(_) => return Depends::On(Vec::new()),
+        Ask::Prefetch(_) => return Depends::On(Vec::new()),
         // A proxy only compares the answer with what its client has been told.
         Ask::Tokens(_) | Ask::Proxy(_) => return Depends::On(Vec::new()),
         Ask::Listings(ask) => return of_listings(ask, verdict),

@@ -25,7 +25,6 @@ mod get_lock;
 mod get_xattr;
 mod getattr;
 mod group;
-pub mod guess;
 mod holes;
 mod inline;
 pub mod leased;
@@ -40,6 +39,7 @@ mod open;
 mod orphan_use;
 pub mod owned;
 pub mod path;
+pub mod prefetch;
 mod proxy;
 mod quotas;
 mod read_slices;
@@ -161,8 +161,8 @@ fn ask(kv: &dyn KvRead, query: &pb::Query, unseal: Unseal<'_>) -> Ruling<Vec<u8>
         Ask::Digests(query) => digests::answer(&view, creds, query)?.encode_to_vec(),
         Ask::Removals(query) => removals::answer(&view, creds, query)?.encode_to_vec(),
         Ask::Listings(ask) => listings::answer(&view, query.session, creds, ask)?.encode_to_vec(),
-        // Its pages need leases, so the leader adds them with a `guess::Walk`.
-        Ask::Guess(_) => pb::GuessReply::default().encode_to_vec(),
+        // Its pages need leases, so the leader adds them with a `prefetch::Walk`.
+        Ask::Prefetch(_) => pb::PrefetchReply::default().encode_to_vec(),
         Ask::Tokens(query) => tokens::answer(&view, query)?.encode_to_vec(),
         Ask::Proxy(query) => proxy::answer(&view, query)?.encode_to_vec(),
         Ask::Volume(ask) if let Some(holder) = holder => volume::for_token(&view, holder.0, ask)?.encode_to_vec(),

@@ -13,7 +13,7 @@ use holdfast_proto::{FsErrno, mask, pb};
 const ASKED: Limit = Limit { pieces: 4096, inline_bytes: 1 << 20 };
 /// Beyond the requested range, an answer goes on while it has less than this.
 const AHEAD: Limit = Limit { pieces: 128, inline_bytes: 64 << 10 };
-/// A guess or a listing brings the pieces of a file only if they are within this.
+/// A prefetch or a listing brings the pieces of a file only if they are within this.
 pub(super) const FEW: Limit = Limit { pieces: 16, inline_bytes: 64 << 10 };
 
 pub fn answer(view: &View<'_>, query: &pb::ReadSlicesQuery) -> Ruling<pb::ReadSlicesReply> {

@@ -21,7 +21,7 @@ pub enum Shows {
     Records,
     Ownership,
     Steps,
-    Guess,
+    Prefetch,
 }
 
 impl Shows {
@@ -41,7 +41,7 @@ impl Shows {
         match ask {
             Ask::Lookup(_) | Ask::Getattr(_) | Ask::Open(_) => Shows::Entry,
             Ask::Readdir(_) => Shows::Listing,
-            Ask::Guess(_) => Shows::Guess,
+            Ask::Prefetch(_) => Shows::Prefetch,
             Ask::Owned(_) => Shows::Records,
             _ => Shows::Nothing,
         }
@@ -53,8 +53,8 @@ impl Shows {
             Shows::Nothing => return Vec::new(),
             Shows::Ownership => return reserved(decoded::<pb::OwnReply>(reply).allowance),
             Shows::Steps => return reserved(decoded::<pb::AheadReply>(reply).allowance),
-            Shows::Guess => {
-                return decoded::<pb::GuessReply>(reply)
+            Shows::Prefetch => {
+                return decoded::<pb::PrefetchReply>(reply)
                     .shown
                     .as_ref()
                     .and_then(Interest::ranges_of)

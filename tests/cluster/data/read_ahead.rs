@@ -38,9 +38,9 @@ fn counts(mount: &Mount) -> Counts {
     Counts { gets: number("/objects/get/count"), fetched: number("/objects/get/bytes"), early, used, held }
 }
 
-/// Readers of `len` bytes have found so much of them guessed, and the mount has fetched 1.3 times as many at most.
+/// Readers of `len` bytes have found so much of them prefetched, and the mount has fetched 1.3 times as many at most.
 #[track_caller]
-fn assert_guessed(mount: &Mount, len: usize, percent: usize) {
+fn assert_prefetched(mount: &Mount, len: usize, percent: usize) {
     let counts = counts(mount);
     assert!(counts.used >= len / 100 * percent && counts.fetched <= len / 10 * 13, "{len} bytes read: {counts:?}");
 }
@@ -96,12 +96,12 @@ fn a_stream_a_stride_and_a_mapped_model_are_fetched_early() {
     let (meta, bytes) = with_file("ahead-patterns", 128 * MIB);
     let mount = Mount::start(&meta);
     assert!(fs::read(mount.path("f")).expect("reads") == bytes);
-    assert_guessed(&mount, bytes.len(), 95);
+    assert_prefetched(&mount, bytes.len(), 95);
 
     let mount = Mount::start(&meta);
     let file = File::open(mount.path("f")).expect("opens");
     (1..64).for_each(|number| check_at(&file, &bytes, number * 2 * MIB, 128 << 10));
-    assert_guessed(&mount, 63 * (128 << 10), 90);
+    assert_prefetched(&mount, 63 * (128 << 10), 90);
 
     for is_backward in [false, true] {
         let mount = Mount::start(&meta);
@@ -113,7 +113,7 @@ fn a_stream_a_stride_and_a_mapped_model_are_fetched_early() {
             }
             assert!(pieces.into_iter().all(|at| mapping.bytes()[at..][..64 << 10] == bytes[at..][..64 << 10]));
         }
-        assert_guessed(&mount, bytes.len(), 85);
+        assert_prefetched(&mount, bytes.len(), 85);
     }
 }
 
@@ -152,9 +152,9 @@ fn random_reads_heads_and_a_database_stay_cheap() {
         let took = [random_took, began.elapsed()];
         (random.early + random.held, heads - random.fetched, counts(&mount).fetched - heads, took)
     });
-    // Half a second of waiting pays for a guess (client/data/src/read_ahead/waits.rs), and a busy machine waits.
+    // Half a second of waiting pays for a prefetch (client/data/src/read_ahead/waits.rs), and a busy machine waits.
     let [has_paid, database_has_paid] = with.3.map(|took| took.as_millis() >= 500);
-    assert!(with.0 == 0 || has_paid, "random reads bring no guess: {with:?}");
+    assert!(with.0 == 0 || has_paid, "random reads bring no prefetch: {with:?}");
     if with.0 == 0 {
         assert!(with.1 <= without.1 / 10 * 11, "{with:?} and {without:?}");
         assert!(with.2 <= 2 * without.2 || database_has_paid, "{with:?} and {without:?}");
@@ -162,7 +162,7 @@ fn random_reads_heads_and_a_database_stay_cheap() {
 }
 
 #[test]
-fn many_readers_stay_within_the_budget_and_the_option_turns_guessing_off() {
+fn many_readers_stay_within_the_budget_and_the_option_turns_prefetching_off() {
     let (meta, writer) = volume("ahead-budget", &[], &[]);
     let bytes = content(12 * MIB, 0);
     (0..8).for_each(|number| fs::write(writer.path(&number.to_string()), &bytes).expect("writes"));
@@ -174,7 +174,7 @@ fn many_readers_stay_within_the_budget_and_the_option_turns_guessing_off() {
             files.iter().for_each(|file| check_at(file, &bytes, at * MIB, MIB));
             assert!(counts(&mount).held <= budget, "{flags}");
         }
-        assert_guessed(&mount, 8 * bytes.len(), 0);
+        assert_prefetched(&mount, 8 * bytes.len(), 0);
         assert_eq!(counts(&mount).used > 0, budget > 0, "{flags}");
     }
     writer.try_again(&meta, &["--read-ahead", "32"]).refused(2, "such as 32MiB");
@@ -186,7 +186,7 @@ fn a_file_that_is_larger_than_the_cache_passes_it_without_evicting_others() {
     let mount = Mount::start_with(&meta, &["-o", "cache-size=32MiB,read-ahead=8MiB"]);
     fs::write(mount.path("hot"), &bytes[..2 * MIB]).expect("writes");
     assert!(fs::read(mount.path("f")).expect("reads") == bytes);
-    assert_guessed(&mount, bytes.len(), 0);
+    assert_prefetched(&mount, bytes.len(), 0);
     let gets = counts(&mount).gets;
     assert!(fs::read(mount.path("hot")).expect("reads") == bytes[..2 * MIB]);
     assert_eq!(counts(&mount).gets, gets);
@@ -200,8 +200,8 @@ fn small_files_in_order_are_fetched_early_but_never_old_and_never_count_as_read(
     let read_at = || fs::metadata(writer.path(&last)).map(|about| (about.atime(), about.atime_nsec())).expect("stat");
     let before = read_at();
     check_small(&mount, 0..190);
-    wait_for("the last files to be guessed", || (counts(&mount).gets == 200).then_some(()));
-    assert_guessed(&mount, 190 * SMALL_BYTES, 50);
+    wait_for("the last files to be prefetched", || (counts(&mount).gets == 200).then_some(()));
+    assert_prefetched(&mount, 190 * SMALL_BYTES, 50);
     fs::write(writer.path(&small_name(190)), content(SMALL_BYTES, 7)).expect("writes");
     assert!(fs::read(mount.path(&small_name(190))).expect("reads") == content(SMALL_BYTES, 7));
     mount.umount_when_idle();
@@ -209,7 +209,7 @@ fn small_files_in_order_are_fetched_early_but_never_old_and_never_count_as_read(
 }
 
 #[test]
-fn a_shuffled_data_set_is_fetched_to_the_disk_unless_guessing_is_turned_down() {
+fn a_shuffled_data_set_is_fetched_to_the_disk_unless_prefetching_is_turned_down() {
     let (meta, writer) = volume("ahead-epoch", &[], &[]);
     write_small(&writer, 400);
     let mut order: Vec<usize> = (0..400).collect();
@@ -234,7 +234,7 @@ fn a_shuffled_data_set_is_fetched_to_the_disk_unless_guessing_is_turned_down() {
 }
 
 #[test]
-fn compressed_and_encrypted_blocks_are_guessed_and_a_lost_one_fails_only_its_own_read() {
+fn compressed_and_encrypted_blocks_are_prefetched_and_a_lost_one_fails_only_its_own_read() {
     let key = process::scratch_dir("ahead").join("key");
     new_key(&key, "");
     let with_key = ["--encrypt-key", &key.to_string_lossy()];
@@ -244,7 +244,7 @@ fn compressed_and_encrypted_blocks_are_guessed_and_a_lost_one_fails_only_its_own
     let mount = Mount::start_with(&meta, &with_key);
     let file = File::open(mount.path("f")).expect("opens");
     (1..16).for_each(|number| check_at(&file, &bytes, number * 2 * MIB, 128 << 10));
-    assert_guessed(&mount, 15 * (128 << 10), 70);
+    assert_prefetched(&mount, 15 * (128 << 10), 70);
 
     // Their names have the slice, the block and its length. A flush may have ended a slice anywhere.
     let numbers = |path: PathBuf| {
@@ -287,7 +287,7 @@ fn waits_pay_for_a_shuffled_directory_whose_files_are_longer_than_a_part() {
     write_small(&Mount::start(&meta), 60);
     let mount = Mount::start(&meta);
     check_small(&mount, shuffled(60));
-    assert_guessed(&mount, 60 * SMALL_BYTES, 60);
+    assert_prefetched(&mount, 60 * SMALL_BYTES, 60);
 }
 
 #[test]

@@ -37,7 +37,7 @@ impl Regions {
             fs::create_dir_all(&dir).and_then(|()| fs::write(dir.join("f"), number.to_string())).expect("writes");
             std::os::unix::fs::symlink("f", dir.join("link")).expect("links");
         }
-        // The leader guesses nothing that has just changed.
+        // The leader prefetches nothing that has just changed.
         std::thread::sleep(Duration::from_secs(1));
         proxy.delay(Duration::from_millis(round_trip_ms));
         Regions { home, far: format!("holdfast://127.0.0.1:{}/v", proxy.port), _cluster: cluster }
@@ -78,7 +78,7 @@ fn cold_walks_ask_little_and_each_later_change_is_seen_at_once() {
 }
 
 #[test]
-fn one_path_guesses_nothing_and_neither_does_a_mount_without_read_ahead() {
+fn one_path_prefetches_nothing_and_neither_does_a_mount_without_read_ahead() {
     let regions = Regions::apart(20);
     for (options, line) in [(&[][..], "cat tree/0/0/f"), (&["--read-ahead=0"], "find tree/0")] {
         assert_eq!(regions.walked(options, line, u64::MAX).asked_count(&["guess"]), 0);
@@ -86,12 +86,12 @@ fn one_path_guesses_nothing_and_neither_does_a_mount_without_read_ahead() {
 }
 
 #[test]
-fn a_writer_recalls_only_one_of_many_unused_guesses() {
+fn a_writer_recalls_only_one_of_many_unused_prefetches() {
     let regions = Regions::apart(20);
     let far = regions.walked(&[], "cat tree/0/0/f tree/1/10/f tree/2/20/f && sleep 1", u64::MAX);
     let mut dirs = (DIRS / 2..DIRS).map(dir);
     fs::write(regions.home.path(&dirs.next().expect("one")).join("f"), "new").expect("writes");
-    wait_for("the recall of a guess", || (far.asked_count(&["recalled"]) == 1).then_some(()));
+    wait_for("the recall of a prefetch", || (far.asked_count(&["recalled"]) == 1).then_some(()));
     // Its answer follows the return.
     sh(&far, "stat -f .");
     dirs.for_each(|dir| fs::write(regions.home.path(&dir).join("f"), "new").expect("writes"));

@@ -38,7 +38,7 @@ pub use checks::{trial, tuning};
 pub use credentials::machine::{ENDPOINT, record_endpoint};
 pub use holdfast_common::object_error::{Cause, ObjectError, Outcome};
 pub use http::batch;
-pub use http::habits::{DELETES_BY_AGE, HARMFUL_RULES, KEEPS_VERSIONS};
+pub use http::bucket_warnings::{DELETES_BY_AGE, HARMFUL_RULES, KEEPS_VERSIONS};
 pub use interface::{Backend, NotDeleted, Object, Page, PageToken, Put, PutMode};
 pub use open::open_rotating;
 pub use open::{open, with_bucket_in_host};

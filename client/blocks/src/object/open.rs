@@ -24,7 +24,7 @@
 
 use super::backend::kinds;
 use super::backend::remote::RemoteStore;
-use super::http::habits::Habits;
+use super::http::bucket_warnings::BucketWarnings;
 use super::http::wire::Connector;
 use super::policy::rates::Rates;
 use super::policy::refusals::Refusals;
@@ -68,7 +68,7 @@ pub(super) fn open_watched(
     rates: Arc<Rates>,
     rotation: Option<&Arc<Rotation>>,
     refusals: Refusals,
-) -> Result<(Store, Arc<Habits>), ClientError> {
+) -> Result<(Store, Arc<BucketWarnings>), ClientError> {
     let (mut settings, requests_max) = settings_of(storage)?;
     settings.connector.refusals = Arc::new(refusals);
     let is_webdav = storage.kind == "webdav";
@@ -93,9 +93,9 @@ pub(super) fn open_watched(
     if let Some(rotation) = rotation {
         rotation.attach(backend.clone(), &settings, prefix);
     }
-    let Connector { habits, refusals, .. } = settings.connector;
-    let server = Server { habits: habits.clone(), refusals, rotation: rotation.cloned() };
-    Ok((Store::of_server(backend, policy, server), habits))
+    let Connector { bucket_warnings, refusals, .. } = settings.connector;
+    let server = Server { bucket_warnings: bucket_warnings.clone(), refusals, rotation: rotation.cloned() };
+    Ok((Store::of_server(backend, policy, server), bucket_warnings))
 }
 
 /// The settings with their retries, and the number of requests in flight.

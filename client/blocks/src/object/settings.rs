@@ -1,8 +1,8 @@
 //! The settings of a storage, and the parts of its URL, as every kind of store reads them.
 
 use super::http::cleaner::Cleaner;
+use super::http::proxy_check::ProxyCheck;
 use super::http::wire::Connector;
-use super::http::witness::Witness;
 use super::spelling;
 use holdfast_common::error::ClientError;
 use holdfast_proto::pb;
@@ -29,8 +29,8 @@ pub struct BucketUrl {
 
 impl BucketUrl {
     /// None without an endpoint: a cloud's own servers mark each reply.
-    pub fn witness(&self) -> Option<Witness> {
-        Witness::of_bucket(&format!("{}/{}", self.endpoint.as_ref()?, self.bucket))
+    pub fn proxy_check(&self) -> Option<ProxyCheck> {
+        ProxyCheck::of_bucket(&format!("{}/{}", self.endpoint.as_ref()?, self.bucket))
     }
 }
 
@@ -78,8 +78,8 @@ impl Settings<'_> {
     }
 
     /// The connector for a store at this URL.
-    pub fn connector_to(&self, witness: Option<Witness>) -> Connector {
-        Connector { witness, ..self.connector.clone() }
+    pub fn connector_to(&self, proxy_check: Option<ProxyCheck>) -> Connector {
+        Connector { proxy_check, ..self.connector.clone() }
     }
 
     pub fn cleaner(&self) -> Cleaner {

@@ -60,15 +60,16 @@ pub enum Scope {
 
 /// What becomes of data that a flush cannot save. Data that others may overwrite next must go: it may not arrive later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unsaved {
-    /// The next flush tries again.
-    Stays,
-    /// The same. The flush also reports, once, that times which had waited for data were refused.
-    StaysAtSync,
-    /// It goes if this handle has written some of it, and the rules of the cluster refuse it.
-    GoesIfOwn,
-    /// It goes. But a mount waits for a store that refuses it, and a library waits for room for some time.
-    Goes,
+pub enum OnFailure {
+    /// The data stays, and the next flush tries again.
+    Keep,
+    /// As `Keep`. The flush also reports, once, that times which had waited for data were refused.
+    KeepAndReport,
+    /// The data is discarded if this handle has written some of it, and the rules of the cluster refuse it.
+    DiscardIfOwn,
+    /// The data is discarded. But a mount waits for a store that refuses it, and a library waits for room for some
+    /// time.
+    Discard,
 }
 
 /// Counts a flush while it runs.
@@ -162,7 +163,7 @@ impl Flusher {
     pub async fn flush_handle(
         self: &Arc<Self>,
         file: &OpenFile,
-        unsaved: Unsaved,
+        on_failure: OnFailure,
     ) -> Result<Option<pb::Attr>, ClientError> {
         let (inode, wrote) = (&file.inode, file.wrote.swap(false, Relaxed));
         let through = inode.state.lock().dirty().last_seq();
@@ -172,16 +173,17 @@ impl Flusher {
             true => is_lack_of_room(error) || matches!(error, ClientError::Object(_)),
             false => is_lack_of_room(error) && began.elapsed() < self.config.tuning.memory_wait_max,
         };
-        while unsaved == Unsaved::Goes && flushed.as_ref().is_err_and(may_pass) && inode.check().is_ok() {
+        while on_failure == OnFailure::Discard && flushed.as_ref().is_err_and(may_pass) && inode.check().is_ok() {
             tokio::time::sleep(FULL_PAUSE).await;
             flushed = self.flush_inode(inode).await;
         }
         inode.state.lock().stream_ended();
-        let is_failed_close = unsaved == Unsaved::GoesIfOwn && wrote && flushed.is_err();
+        let is_failed_close = on_failure == OnFailure::DiscardIfOwn && wrote && flushed.is_err();
         *file.failed_close.lock() = is_failed_close.then(|| inode.state.lock().close_failed(self.files.moment()));
-        let reason = flushed.as_ref().err().and_then(|error| match unsaved {
-            Unsaved::Goes if !is_final(error) => Some(Discard::LockEnded(error.clone())),
-            _ => (is_final(error) && (is_failed_close || unsaved == Unsaved::Goes)).then(|| Discard::of_refusal(error)),
+        let reason = flushed.as_ref().err().and_then(|error| match on_failure {
+            OnFailure::Discard if !is_final(error) => Some(Discard::LockEnded(error.clone())),
+            _ => (is_final(error) && (is_failed_close || on_failure == OnFailure::Discard))
+                .then(|| Discard::of_refusal(error)),
         });
         if let Some(reason) = reason {
             let is_due = |state: &FileState| state.dirty().has_any(through) || state.waiting_times().is_some();
@@ -189,7 +191,8 @@ impl Flusher {
         } else if flushed.is_err() {
             file.wrote.fetch_or(wrote, Relaxed);
         }
-        let refused = if unsaved == Unsaved::StaysAtSync { inode.state.lock().take_times_refusal() } else { None };
+        let refused =
+            if on_failure == OnFailure::KeepAndReport { inode.state.lock().take_times_refusal() } else { None };
         refused.map_or(flushed, Err)
     }
 

@@ -55,8 +55,16 @@ pub struct Planner {
 
 impl Planner {
     pub fn new(bounds: Bounds) -> Planner {
-        let (files, loaded, streams, heads) = Default::default();
-        Planner { bounds, files, loaded, streams, heads, of_closed: Usage::default(), used: 0, wasted: 0 }
+        Planner {
+            bounds,
+            files: Default::default(),
+            loaded: Default::default(),
+            streams: Default::default(),
+            heads: Default::default(),
+            of_closed: Usage::default(),
+            used: 0,
+            wasted: 0,
+        }
     }
 
     /// `fetch_time`: how long the store takes for a block.

@@ -6,7 +6,7 @@ mod memory_meta;
 pub use memory_meta::MemoryMeta;
 
 use crate::writers::UNKNOWN;
-use crate::{Data, DataConfig, OpenFile, Unsaved, WrittenBy};
+use crate::{Data, DataConfig, OnFailure, OpenFile, WrittenBy};
 use bytes::Bytes;
 use holdfast_blocks::object::Store;
 use holdfast_common::error::ClientError;
@@ -40,6 +40,6 @@ impl FileCalls for Data {
     }
 
     async fn flush(&self, file: &OpenFile) -> Result<Option<pb::Attr>, ClientError> {
-        self.flusher.flush_handle(file, Unsaved::StaysAtSync).await
+        self.flusher.flush_handle(file, OnFailure::KeepAndReport).await
     }
 }

@@ -1,14 +1,15 @@
 //! Member: serves the cache of one machine to a group, and tells the cluster that it does. A reader is told to wait
 //! only as long as it would do no better elsewhere, and one that stalls loses its connection.
 
+mod cache;
 pub mod id;
 mod rights;
-mod shelf;
 
 use crate::tls::{Caller, Stream, Tls};
 use crate::volume_tag;
 use crate::wire::{self, HEAD_BYTES, Head, Status};
 use bytes::Bytes;
+use cache::MemberCache;
 use futures::future::BoxFuture;
 use holdfast_blocks::BlockStore;
 use holdfast_blocks::buffer::AlignedBuf;
@@ -22,7 +23,6 @@ use holdfast_meta::{MetaClient, own_creds};
 use holdfast_proto::limits::GROUP_SILENCE;
 use holdfast_proto::pb::{self, GroupRight, group_query::About};
 use rights::Rights;
-use shelf::Shelf;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -69,7 +69,7 @@ pub struct Member {
     data: Arc<Data>,
     tls: Tls,
     rights: Rights,
-    shelf: Arc<Shelf>,
+    cache: Arc<MemberCache>,
     places: Arc<Semaphore>,
 }
 
@@ -88,9 +88,9 @@ impl Member {
         disk.catch_up().await;
         let capacity_bytes = Some(disk.capacity().await).filter(|bytes| *bytes > 0).ok_or_else(full)?.into();
         let (rights, files) = (Rights::new(meta.clone(), offer.group.clone()), meta.clone());
-        let (tls, shelf) = (Tls::new(move || files.tls()), Shelf::new(store, disk.clone()));
+        let (tls, cache) = (Tls::new(move || files.tls()), MemberCache::new(store, disk.clone()));
         let (volume, places) = (volume_tag(settings), Arc::new(Semaphore::new(CONNECTIONS_MAX)));
-        let member = Member { offer, volume, capacity_bytes, disk, meta, data, tls, rights, shelf, places };
+        let member = Member { offer, volume, capacity_bytes, disk, meta, data, tls, rights, cache, places };
         member.renew_offer().await;
         Ok(Arc::new(member))
     }
@@ -118,7 +118,7 @@ impl Member {
 
     async fn tell(&self, about: fn(pb::GroupMember) -> About) -> Result<(), ClientError> {
         let Offer { group, id, address, .. } = self.offer.clone();
-        let (capacity_bytes, counts) = (self.capacity_bytes.load(Relaxed), Some(self.shelf.counts()));
+        let (capacity_bytes, counts) = (self.capacity_bytes.load(Relaxed), Some(self.cache.counts()));
         let about = Some(about(pb::GroupMember { id, address, capacity_bytes, counts, ..Default::default() }));
         let answer = self.meta.query(&own_creds(), pb::GroupQuery { group, about, ..Default::default() }).await?;
         self.rights.note_revocations(answer.reply.revocations);
@@ -213,7 +213,7 @@ impl Member {
             let is_patient = matches!(verb, Verb::Warm | Verb::Forget);
             return self.while_waiting(stream, is_patient, self.work(caller, &head.request)).await;
         }
-        let admitted = async { self.check(caller, GroupRight::Write).await.and(Ok(self.shelf.share(head.body.0))) };
+        let admitted = async { self.check(caller, GroupRight::Write).await.and(Ok(self.cache.share(head.body.0))) };
         let share = match self.while_waiting(stream, false, async { admitted.await?.await }).await? {
             Ok(share) => share,
             Err(status) => return Ok(Err(status)),
@@ -225,7 +225,7 @@ impl Member {
         if crc32c(body.as_slice()) != head.body.1 {
             return Ok(Err(Status::No));
         }
-        self.shelf.put(*name, body.freeze(), share);
+        self.cache.put(*name, body.freeze(), share);
         Ok(Ok(Bytes::new()))
     }
 
@@ -240,7 +240,7 @@ impl Member {
             if let Ok(done) = timeout(WAIT_EVERY, &mut work).await {
                 return Ok(done);
             }
-            if is_patient || self.shelf.waits_for_store() {
+            if is_patient || self.cache.waits_for_store() {
                 excused = Instant::now();
             } else if excused.elapsed() >= OWN_DELAY_MAX {
                 return Ok(Err(Status::Unable));
@@ -260,12 +260,12 @@ impl Member {
             self.data.learn_origin(name.slice_id, *shown).await.map_err(|_| Status::No)?;
         }
         let is_done = match verb {
-            Verb::Get => return self.shelf.get(*name, None).await,
-            Verb::GetRange(range) => return self.shelf.get(*name, Some(range.clone())).await,
-            Verb::Has(range) => self.shelf.has(*name, range.clone()).await,
-            Verb::Warm => self.shelf.warm(*name).await?,
+            Verb::Get => return self.cache.get(*name, None).await,
+            Verb::GetRange(range) => return self.cache.get(*name, Some(range.clone())).await,
+            Verb::Has(range) => self.cache.has(*name, range.clone()).await,
+            Verb::Warm => self.cache.warm(*name).await?,
             Verb::Forget => {
-                self.shelf.forget(*name).await;
+                self.cache.forget(*name).await;
                 true
             }
             Verb::Put(_) => false,

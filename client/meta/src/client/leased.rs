@@ -3,7 +3,7 @@
 
 use super::{MetaClient, NO_LOG_INDEX, finish};
 use crate::connection::wire::Wire;
-use crate::leases::guesses::{Advice, Cached};
+use crate::leases::prefetch::{Advice, Cached};
 use crate::leases::returns::Era;
 use crate::leases::validity::RENEW_PAUSE;
 use crate::leases::{self, Known, Leases};
@@ -30,8 +30,8 @@ impl MetaClient {
     }
 
     /// Turns the read-ahead of metadata off.
-    pub fn stop_guessing(&self) {
-        self.leases.iter().for_each(|leases| leases.stop_guessing());
+    pub fn stop_prefetching(&self) {
+        self.leases.iter().for_each(|leases| leases.stop_prefetching());
     }
 
     pub(super) async fn query_leased(
@@ -69,7 +69,7 @@ impl MetaClient {
         if advice.keeps_promise {
             self.runtime.spawn(renew_in_background(self.wire.clone(), leases.clone()).boxed());
         }
-        if let Some(ask) = advice.guess {
+        if let Some(ask) = advice.prefetch {
             self.runtime.spawn(prefetch(self.wire.clone(), leases.clone(), ask, advice.era).boxed());
         }
         advice.cached
@@ -117,15 +117,15 @@ impl MetaClient {
 }
 
 /// Sends a prefetch, and caches its reply. A failure is not reported.
-async fn prefetch(wire: Wire, leases: Arc<Leases>, ask: pb::GuessQuery, era: Era) {
+async fn prefetch(wire: Wire, leases: Arc<Leases>, ask: pb::PrefetchQuery, era: Era) {
     let limits = Limits { began: Instant::now(), wait: wire.link.config.call_deadline };
     let answered = wire.query(true, &own_creds(), ask.clone().into_wire(), limits).await.ok();
-    metrics::record(metrics::META_SECONDS, pb::GuessQuery::NAME, limits.began.elapsed());
+    metrics::record(metrics::META_SECONDS, pb::PrefetchQuery::NAME, limits.began.elapsed());
     let bytes = answered.iter().flat_map(|answered| &answered.reply).map(|reply| reply.len()).sum::<usize>();
     tracing::debug!(ask.budget, ask.with_pieces, bytes, took = ?limits.began.elapsed(), "guess");
     // A large answer takes milliseconds, in which this thread must confirm recalls.
     task::spawn_blocking(move || {
-        leases.guessed(&ask, era, answered.as_ref());
+        leases.prefetched(&ask, era, answered.as_ref());
         if leases.has_returns() {
             wire.link.renew_promise();
         }

@@ -47,7 +47,7 @@ fn may_ask(ask: &Ask) -> bool {
         Ask::Lookup(_) | Ask::Getattr(_) | Ask::Open(_) | Ask::Readdir(_) | Ask::Readlink(_) => true,
         Ask::GetXattr(_) | Ask::ListXattr(_) | Ask::ReadSlices(_) | Ask::Statfs(_) => true,
         Ask::Totals(_) | Ask::Digests(_) | Ask::Listings(_) | Ask::Removals(_) => true,
-        Ask::Changes(_) | Ask::Follow(_) | Ask::Guess(_) | Ask::OrphanUse(_) | Ask::Who(_) => false,
+        Ask::Changes(_) | Ask::Follow(_) | Ask::Prefetch(_) | Ask::OrphanUse(_) | Ask::Who(_) => false,
         Ask::GetLock(_) | Ask::LockWait(_) | Ask::DeletedSlices(_) | Ask::ScanSlices(_) | Ask::Inline(_) => false,
         Ask::Owned(_) | Ask::Source(_) | Ask::Occupants(_) | Ask::Group(_) | Ask::OwnQuotas(_) => false,
         Ask::Volume(_) | Ask::ListVolumes(_) | Ask::Quotas(_) | Ask::Tokens(_) | Ask::Proxy(_) => false,

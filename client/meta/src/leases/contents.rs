@@ -31,7 +31,7 @@ impl Contents {
         Contents(Lru::new(bytes_max))
     }
 
-    pub fn learn(&mut self, content: &pb::GuessedContent, now: Instant) {
+    pub fn learn(&mut self, content: &pb::PrefetchedContent, now: Instant) {
         if self.0.peek(&content.ino).is_none_or(|entry| entry.content.is_some() || now >= entry.until) {
             self.put(content.ino, Some(content.encode_to_vec().into()), now);
         }
@@ -47,9 +47,9 @@ impl Contents {
         self.0.insert_weighed(ino, Entry { content, until: now + KEPT_FOR }, bytes);
     }
 
-    fn of(&self, attr: &pb::Attr, kind: FileKind, now: Instant) -> Option<pb::GuessedContent> {
+    fn of(&self, attr: &pb::Attr, kind: FileKind, now: Instant) -> Option<pb::PrefetchedContent> {
         let entry = self.0.peek(&attr.ino).filter(|entry| now < entry.until && attr.kind() == kind)?;
-        pb::GuessedContent::decode(entry.content.clone()?).ok().filter(|it| it.data_version == attr.data_version)
+        pb::PrefetchedContent::decode(entry.content.clone()?).ok().filter(|it| it.data_version == attr.data_version)
     }
 
     pub fn target(&self, attr: &pb::Attr, now: Instant) -> Option<pb::ReadlinkReply> {

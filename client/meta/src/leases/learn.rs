@@ -5,10 +5,10 @@ use super::planner::PrefetchKind;
 use super::returns::Era;
 use super::{Answered, LINK_GROUPS, Leases, Listed, Name, State};
 use bytes::Bytes;
-use holdfast_proto::guess;
 use holdfast_proto::lease::{is_link_group, scope};
 use holdfast_proto::name::cookie;
 use holdfast_proto::pb::{self, FileKind, query};
+use holdfast_proto::prefetch;
 use prost::Message;
 
 impl Listed {
@@ -175,7 +175,7 @@ impl State {
             held.found_in = parent;
         }
         if attr.kind() == FileKind::Directory
-            && guess::is_entered(name)
+            && prefetch::is_entered(name)
             && let Some(dir) = self.dirs.get_mut(&parent).filter(|dir| dir.subdirs.len() < dir.names.len())
         {
             dir.subdirs.insert(cookie(name), attr.ino);

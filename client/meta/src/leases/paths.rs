@@ -7,7 +7,7 @@
 //! changes are rare enough that a query for each is cheaper, for squashed callers, or with `--attr-cache` or
 //! `--entry-cache`.
 
-use super::guesses::Cached;
+use super::prefetch::Cached;
 use super::{Known, Leases, State};
 use bytes::Bytes;
 use holdfast_proto::lease::path_scope;

@@ -3,8 +3,8 @@
 //! directory, its credit is spent on the nearest uncached directories (client/meta/src/leases/prefetch.md).
 
 use holdfast_common::lru::Lru;
-use holdfast_proto::guess::{BUDGET_MAX, ENTRY_BYTES, LIST_MAX, UNDER_WAY_MAX};
 use holdfast_proto::pb;
+use holdfast_proto::prefetch::{BUDGET_MAX, ENTRY_BYTES, LIST_MAX, UNDER_WAY_MAX};
 use std::collections::{HashSet, VecDeque};
 use std::time::{Duration, Instant};
 
@@ -84,7 +84,7 @@ pub fn credit_for(wait: Duration) -> usize {
 }
 
 impl PrefetchKind {
-    pub fn of(ask: &pb::GuessQuery) -> PrefetchKind {
+    pub fn of(ask: &pb::PrefetchQuery) -> PrefetchKind {
         if ask.with_pieces { PrefetchKind::Pieces } else { PrefetchKind::Names }
     }
 }
@@ -114,7 +114,7 @@ impl Planner {
         bytes: usize,
         room: usize,
         now: Instant,
-    ) -> Option<pb::GuessQuery> {
+    ) -> Option<pb::PrefetchQuery> {
         if self.is_left_out(demand.dir, now) {
             return None;
         }
@@ -160,9 +160,12 @@ impl Planner {
         kind: PrefetchKind,
         budget: usize,
         now: Instant,
-    ) -> pb::GuessQuery {
-        let mut ask =
-            pb::GuessQuery { budget: budget as u32, with_pieces: kind == PrefetchKind::Pieces, ..Default::default() };
+    ) -> pb::PrefetchQuery {
+        let mut ask = pb::PrefetchQuery {
+            budget: budget as u32,
+            with_pieces: kind == PrefetchKind::Pieces,
+            ..Default::default()
+        };
         let starts_max = (budget / START_BYTES).min(LIST_MAX);
         let mut visits_left = budget / ENTRY_BYTES;
         let mut ancestors = path.iter().copied();
@@ -175,7 +178,7 @@ impl Planner {
                 continue;
             }
             if let Some(after) = tree.missing_after(ino, kind).filter(|_| !self.is_left_out(ino, now)) {
-                ask.starts.push(pb::GuessStart { ino, after });
+                ask.starts.push(pb::PrefetchStart { ino, after });
                 let is_known = |dir: &u64| {
                     tree.missing_after(*dir, kind) != Some(0) || self.starts_in_flight.contains(&(*dir, kind))
                 };
@@ -188,7 +191,7 @@ impl Planner {
         ask
     }
 
-    pub fn ended(&mut self, ask: &pb::GuessQuery) {
+    pub fn ended(&mut self, ask: &pb::PrefetchQuery) {
         for start in &ask.starts {
             self.starts_in_flight.remove(&(start.ino, PrefetchKind::of(ask)));
         }

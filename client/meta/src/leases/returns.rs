@@ -2,7 +2,7 @@
 //! recalls a returned lease. So a directory is evicted first, and no reply to an earlier query is cached afterwards.
 
 use super::{Dir, Leases, State};
-use holdfast_proto::guess::{ENTRY_BYTES, LIST_MAX};
+use holdfast_proto::prefetch::{ENTRY_BYTES, LIST_MAX};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,6 @@
 //! Caches the extended attributes of held inodes. They need no own lease: each change of one changes its inode.
 
-use super::guesses::Cached;
+use super::prefetch::Cached;
 use super::{Answered, Known, Leases, State, is_plain};
 use bytes::Bytes;
 use holdfast_proto::bugs::{self, Bug};

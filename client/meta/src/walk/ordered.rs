@@ -5,8 +5,8 @@ use super::lister::{Listed, Lister, QUERIES_MAX, rest_of};
 use crate::Meta;
 use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
-use holdfast_proto::guess;
 use holdfast_proto::pb::{self, FileKind, ListingDetail, ListingStart};
+use holdfast_proto::prefetch;
 use prost::Message;
 use std::collections::BTreeMap;
 
@@ -58,7 +58,7 @@ pub struct Walk {
 
 /// `depth`: the directories from the top down to that of the entry.
 fn is_listed_ahead(entry: &pb::ListedEntry, depth: usize) -> bool {
-    entry.kind() == FileKind::Directory && depth <= AHEAD_DEPTH_MAX && guess::is_entered(&entry.name)
+    entry.kind() == FileKind::Directory && depth <= AHEAD_DEPTH_MAX && prefetch::is_entered(&entry.name)
 }
 
 impl Walk {

@@ -10,9 +10,9 @@
 mod loading;
 mod returning;
 
+use super::ownership_policy::OwnershipPolicy;
 use super::queue::Queue;
 use super::room::{Room, quota_at_least, usage_at_least};
-use super::worth::Worth;
 use bytes::Bytes;
 use holdfast_common::memory;
 use holdfast_proto::account::Account;
@@ -103,7 +103,7 @@ pub struct Engine {
     warned: Option<Instant>,
     /// Requests to the cluster about a directory or file.
     under_way: HashMap<u64, UnderWay>,
-    worth: Worth,
+    policy: OwnershipPolicy,
     used: HashMap<u64, Instant>,
     /// Files whose data is known, oldest first.
     written: VecDeque<u64>,
@@ -176,7 +176,7 @@ impl Engine {
         }
         for (dir, _) in places(op).into_iter().filter(|(_, name)| name.is_some()) {
             if !self.known.has_names(dir) {
-                let may_own = !self.is_leaving(dir) && self.worth.wants(dir, now);
+                let may_own = !self.is_leaving(dir) && self.policy.wants(dir, now);
                 return if may_own { Tried::Own(dir) } else { Tried::Unsure };
             }
         }
@@ -268,7 +268,7 @@ impl Engine {
         changed.dedup();
         for dir in effects.dirs {
             self.used.insert(dir, now);
-            self.worth.saved(dir);
+            self.policy.saved(dir);
         }
         self.queue.push(step, bytes, changed, now);
         while (self.known.bytes() > memory::fitted(DATA_BYTES_MAX) || self.written.len() > WRITTEN_MAX)
@@ -291,7 +291,7 @@ impl Engine {
             Ask::ListXattr(ask) => ask.ino,
             Ask::ReadSlices(ask) => ask.ino,
             Ask::OrphanUse(ask) => ask.ino,
-            Ask::Follow(_) | Ask::Guess(_) => return Asked::Ask,
+            Ask::Follow(_) | Ask::Prefetch(_) => return Asked::Ask,
             _ => return if self.queue.is_empty() { Asked::Ask } else { Asked::Flush },
         };
         if self.known.has(ino) {
@@ -337,7 +337,7 @@ impl Engine {
             if self.known.has_names(ino) {
                 self.known.forget_dir(ino);
                 // It is still this session's, so its records come back as soon as that pays.
-                self.worth.made(ino, now);
+                self.policy.made(ino, now);
             } else {
                 self.known.forget(ino);
             }
@@ -361,7 +361,7 @@ impl Engine {
         }
         let Some(attr) = attr else { return };
         if matches!(op, Op::Mkdir(_)) {
-            self.worth.made(attr.ino, now);
+            self.policy.made(attr.ino, now);
         }
         let is_quiet = !self.under_way.contains_key(&attr.ino) && !self.queue.touches(attr.ino);
         let changes_file = matches!(op, Op::Setattr(_) | Op::CommitWrite(_) | Op::Fallocate(_) | Op::CopyFileRange(_));

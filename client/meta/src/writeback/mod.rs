@@ -10,12 +10,12 @@
 pub mod engine;
 mod noted;
 mod own;
+mod ownership_policy;
 mod proof;
 pub mod queue;
 mod room;
 mod send;
 mod upstream;
-mod worth;
 #[cfg(test)]
 mod writeback_test;
 

@@ -1,20 +1,20 @@
 //! The proxy: an ordinary client of a whole volume, which serves tokens on one port. Only the metadata cluster decides
 //! what a token may do, so any proxy serves any token.
 //!
-//! door -> {relay -> {inbox -> frames, commits}, blocks -> memory} -> holder -> {pace, uploads}
+//! listener -> {relay -> {inbox -> frames, commits}, blocks -> memory} -> holder -> {pace, uploads}
 
 mod blocks;
 mod commits;
-mod door;
 pub mod frames;
 mod holder;
 mod inbox;
+mod listener;
 mod memory;
 mod pace;
 mod relay;
 mod uploads;
 
-pub use door::serve;
+pub use listener::serve;
 
 use holder::Holders;
 use holdfast_blocks::Bucket;

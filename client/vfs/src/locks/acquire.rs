@@ -18,7 +18,7 @@ use crate::process::system_call::SystemCall;
 use crate::{Caller, FileHandle, RequestContext};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_data::{HasSession, SessionId, Unsaved};
+use holdfast_data::{HasSession, OnFailure, SessionId};
 use holdfast_meta::{MutationContext, own_creds};
 use holdfast_notes::kinds::Holder;
 use holdfast_proto::bugs::{Bug, planted};
@@ -148,7 +148,7 @@ impl Locks {
         if let Some(handle) = handle.filter(|_| weakens && !planted(Bug::UnsavedDowngrade)) {
             self.writer.save_data_of_dead_writers().await;
             // After a failure the write lock stays, and so does the data.
-            self.writer.flush_for_release(handle, Some(claim.mode), Unsaved::Stays).await?;
+            self.writer.flush_for_release(handle, Some(claim.mode), OnFailure::Keep).await?;
         }
         let ended_by = self.ending_signals(caller, ino, request, claim, waits && !weakens);
         let repeated = cx.id().filter(|_| cx.is_repeated());

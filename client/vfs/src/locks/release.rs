@@ -17,7 +17,7 @@ use crate::{Fh, FileHandle, LockOwner, RequestContext};
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
 use holdfast_daemon::process::task;
-use holdfast_data::Unsaved;
+use holdfast_data::OnFailure;
 use holdfast_meta::Meta;
 use holdfast_proto::limits::LOCK_OWNERS_MAX;
 use holdfast_proto::range_lock::{Mode, Range};
@@ -44,7 +44,7 @@ impl Locks {
         }
         self.fence.discard_fenced_pages(ino, |lost| lost == owner).await;
         self.writer.save_data_of_dead_writers().await;
-        let flushed = self.writer.flush_for_release(handle, strongest, Unsaved::Stays).await;
+        let flushed = self.writer.flush_for_release(handle, strongest, OnFailure::Keep).await;
 
         self.table.change_if_known(ino, owner, |file| file.begin_unlock(owner, kind, range));
         let sent = self.send_unlock(op, range).await;

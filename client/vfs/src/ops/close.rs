@@ -7,7 +7,7 @@ use crate::{Fh, LockOwner, Vfs};
 use futures::future::BoxFuture;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_data::{Scope, Unsaved};
+use holdfast_data::{OnFailure, Scope};
 use holdfast_notes::kinds::Closing;
 use holdfast_proto::range_lock::Mode;
 use std::time::Instant;
@@ -22,7 +22,7 @@ impl Vfs {
                 return Ok(());
             }
             self.writer.hear_losses();
-            self.data.flush_handle(&handle.file, Unsaved::StaysAtSync).await?;
+            self.data.flush_handle(&handle.file, OnFailure::KeepAndReport).await?;
             self.writer.note_saved(handle.ino);
             Ok(())
         })
@@ -74,7 +74,7 @@ impl Vfs {
                 let _ = Box::pin(self.data.flush_scope(Scope::File(handle.ino))).await;
             }
             let release = self.locks.begin_release(handle.ino, Close::Descriptor { owner });
-            let mut flushed = self.writer.flush_for_release(&handle, release.strongest, Unsaved::GoesIfOwn).await;
+            let mut flushed = self.writer.flush_for_release(&handle, release.strongest, OnFailure::DiscardIfOwn).await;
             if handle.writable {
                 self.files.note_close(fh);
                 self.pages.update(handle.ino, |pages| pages.has_direct_writer = false);

@@ -4,7 +4,7 @@
 use crate::{Fh, FileHandle, RequestContext, Vfs};
 use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
-use holdfast_data::{Scope, Unsaved};
+use holdfast_data::{OnFailure, Scope};
 use holdfast_notes::kinds;
 use holdfast_proto::FsErrno;
 use std::sync::atomic::Ordering;
@@ -40,7 +40,7 @@ impl Vfs {
     async fn make_durable(&self, cx: RequestContext<'_>, fh: Fh, handle: &FileHandle) -> Result<bool, ClientError> {
         self.writer.hear_losses();
         let flushed = match handle.writable {
-            true => self.data.flush_handle(&handle.file, Unsaved::StaysAtSync).await,
+            true => self.data.flush_handle(&handle.file, OnFailure::KeepAndReport).await,
             // It counts for the file, whoever has written: sync(1) opens it only for reading.
             false => self.data.flush_scope(Scope::File(handle.ino)).await.map(|()| None),
         };

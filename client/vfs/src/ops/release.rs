@@ -5,7 +5,7 @@ use crate::inodes::file_locks::Close;
 use crate::{Fh, Vfs};
 use futures::future::BoxFuture;
 use holdfast_common::error::ClientError;
-use holdfast_data::Unsaved;
+use holdfast_data::OnFailure;
 
 impl Vfs {
     /// # Errors
@@ -26,7 +26,7 @@ impl Vfs {
             // A mapping may have written after the close. The handle stays in the table until then, so that an unmount
             // finds it.
             let was_whole = handle.file.check_death().is_ok();
-            let flushed = self.writer.flush_for_release(&handle, release.strongest, Unsaved::GoesIfOwn).await;
+            let flushed = self.writer.flush_for_release(&handle, release.strongest, OnFailure::DiscardIfOwn).await;
             if let (Err(error), true) = (&flushed, was_whole && handle.file.check_death().is_err()) {
                 tracing::error!(ino = handle.ino.get(), %error, "data written through a mapping was lost");
             }

@@ -106,17 +106,16 @@ impl Look {
 
 impl Walks {
     pub fn new(window: u64) -> Walks {
-        let (reads, prefetched, best, recent, bytes_a_wait) = Default::default();
         Walks {
             window,
             dirs: Directories::default(),
             tick: 0,
-            reads,
-            prefetched,
-            best,
+            reads: Default::default(),
+            prefetched: Default::default(),
+            best: Default::default(),
             credit: 2 * CHAIN_MIN,
-            recent,
-            bytes_a_wait,
+            recent: Default::default(),
+            bytes_a_wait: Default::default(),
         }
     }
 

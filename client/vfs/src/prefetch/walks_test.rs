@@ -98,7 +98,7 @@ impl Replay {
 }
 
 #[test]
-fn files_in_each_order_are_guessed_after_the_third() {
+fn files_in_each_order_are_prefetched_after_the_third() {
     for order in 0..3 {
         let mut replay = Replay::new();
         let mut files = replay.files(ROOT, 1000, |number| format!("img_{number}.jpg"));

@@ -24,7 +24,7 @@ use crate::{Caller, Fh, FileHandle, RequestContext};
 use finishes::Finishes;
 use holdfast_common::Ino;
 use holdfast_common::error::ClientError;
-use holdfast_data::{Data, Payload, Rest, SessionId, Unsaved, WrittenBy};
+use holdfast_data::{Data, OnFailure, Payload, Rest, SessionId, WrittenBy};
 use holdfast_meta::Meta;
 use holdfast_notes::Notes;
 use holdfast_proto::limits::FILE_BYTES_MAX;
@@ -143,7 +143,7 @@ impl Writer {
         &self,
         handle: &FileHandle,
         lock: Option<Mode>,
-        unsaved: Unsaved,
+        on_failure: OnFailure,
     ) -> Result<(), ClientError> {
         // Other descriptors of the file may have written under a lock.
         if !handle.writable && lock.is_none() {
@@ -153,8 +153,8 @@ impl Writer {
         if lock.is_none() && self.data.skip_if_unshared(&handle.file).await {
             return handle.file.check_death();
         }
-        let unsaved = if lock == Some(Mode::Exclusive) { Unsaved::Goes } else { unsaved };
-        self.data.flush_handle(&handle.file, unsaved).await?;
+        let on_failure = if lock == Some(Mode::Exclusive) { OnFailure::Discard } else { on_failure };
+        self.data.flush_handle(&handle.file, on_failure).await?;
         self.note_saved(handle.ino);
         Ok(())
     }

@@ -235,7 +235,7 @@ async fn connect(setup: &mut Setup, earlier: Option<&pb::VolumeSettings>) -> Res
     let connected = runtime.spawn(MetaClient::connect(setup.meta.clone())).await;
     let meta = Arc::new(connected.map_err(|error| Error::Failed(format!("thread: {error}")))??);
     if setup.data.read_ahead_max == 0 {
-        meta.stop_guessing();
+        meta.stop_prefetching();
     }
     let ask = pb::VolumeQuery { name: setup.volume.clone(), without_sessions: true };
     let settings =

@@ -278,8 +278,8 @@ pub(crate) const TRAPS: &[Trap] = &[
         ..FREED
     },
     Trap {
-        bug: Bug::UnrecordedGuess,
-        what: "metad never recalls the leases that came with a guess",
+        bug: Bug::UnrecordedPrefetch,
+        what: "metad never recalls the leases that came with a prefetch",
         workload: "walk",
         nemesis: "none",
         setup: "usual",

@@ -14,9 +14,9 @@
 #![doc = include_str!("leases/recalls.md")]
 
 mod budget;
-mod guessed;
 mod inodes;
 mod paths;
+mod prefetched;
 mod table;
 
 use super::barriers::{ANY_VOLUME, Barriers, ChangeId, Needs};
@@ -106,7 +106,7 @@ struct Table {
     leased_count: usize,
     leased_max: Option<usize>,
     pauses: HashMap<Dir, Pause>,
-    last_changes: guessed::LastChanges,
+    last_changes: prefetched::LastChanges,
     barriers: Barriers<(Arc<Outbox>, pb::Response)>,
     /// When to look at the recalls of a client. They may be confirmed already.
     looks: BTreeSet<(Instant, u64)>,

@@ -165,33 +165,34 @@ fn that_test_catches_the_planted_narrow_barrier() {
 }
 
 #[test]
-fn a_guess_gets_no_directory_that_has_changed_lately_or_since_or_whose_change_is_open() {
+fn a_prefetch_gets_no_directory_that_has_changed_lately_or_since_or_whose_change_is_open() {
     let (leases, before) = (Leases::default(), Instant::now());
-    let (other, guesser) = (holder(&leases, (1, DIR), HOUR), holder(&leases, (1, 1), HOUR));
+    let (other, prefetcher) = (holder(&leases, (1, DIR), HOUR), holder(&leases, (1, 1), HOUR));
     change(&leases, (1, DIR), 10);
     change(&leases, (1, 8), 11);
-    let gets = |dir, index, now| leases.grant_guess(&guesser, 1, Covered::dir(dir), index, now);
+    let gets = |dir, index, now| leases.grant_prefetch(&prefetcher, 1, Covered::dir(dir), index, now);
     let later = before + HOUR;
     assert!(!gets(DIR, 11, later) && !gets(8, 11, before) && !gets(8, 10, later));
     renew(&leases, &other, 10, HOUR);
     assert!(gets(DIR, 11, later) && gets(8, 11, later) && gets(9, 9, before));
-    guesser.set_volume(1);
-    leases.returned(&guesser, &[8, 8, 99]);
+    prefetcher.set_volume(1);
+    leases.returned(&prefetcher, &[8, 8, 99]);
     change(&leases, (1, 8), 12);
     change(&leases, (1, 9), 13);
-    assert_eq!(leases.undisputed(20), 12, "only the guess that was kept is recalled");
+    assert_eq!(leases.undisputed(20), 12, "only the prefetch that was kept is recalled");
     change(&leases, (1, EVERY_DIR), 14);
     assert!(!gets(20, 13, later));
 }
 
 #[test]
-fn guesses_leave_room_in_the_table() {
+fn prefetches_leave_room_in_the_table() {
     let leases = Leases::default();
     leases.set_max(800);
     let [greedy, late] = [1, 2].map(|dir| holder(&leases, (1, dir), HOUR));
-    let guessed =
-        |client| (10..1000).filter(|dir| leases.grant_guess(client, 1, Covered::dir(*dir), 0, Instant::now())).count();
-    assert_eq!((guessed(&greedy), guessed(&late)), (198, 99));
+    let prefetched = |client| {
+        (10..1000).filter(|dir| leases.grant_prefetch(client, 1, Covered::dir(*dir), 0, Instant::now())).count()
+    };
+    assert_eq!((prefetched(&greedy), prefetched(&late)), (198, 99));
     assert_eq!(lease(&leases, &greedy, &[(1, 3)], 0), 1);
 }
 

@@ -57,20 +57,19 @@ struct Member {
 
 impl Member {
     fn new(volume: u32, expires: Instant) -> Member {
-        let (left, outbox, declared_in, asked_through, answered_through, is_gateway, may_clean) = Default::default();
         let asked_at = Instant::now();
         Member {
             volume,
             root: None,
             expires,
-            left,
-            outbox,
-            asked_through,
+            left: Default::default(),
+            outbox: Default::default(),
+            asked_through: Default::default(),
             asked_at,
-            answered_through,
-            declared_in,
-            is_gateway,
-            may_clean,
+            answered_through: Default::default(),
+            declared_in: Default::default(),
+            is_gateway: Default::default(),
+            may_clean: Default::default(),
             is_read_only: false,
             may_have_page_bases: true,
         }
@@ -137,18 +136,17 @@ fn push(event: push::Event) -> pb::Push {
 
 impl Hub {
     pub fn new(timeout: Duration) -> Hub {
-        let (members, interests, notices, pool, orphans, asked_count, unsaved, fleet) = Default::default();
         Hub {
             timeout,
-            members,
-            interests,
-            notices,
-            pool,
-            orphans,
-            asked_count,
-            unsaved,
+            members: Default::default(),
+            interests: Default::default(),
+            notices: Default::default(),
+            pool: Default::default(),
+            orphans: Default::default(),
+            asked_count: Default::default(),
+            unsaved: Default::default(),
             fenced: Fenced::default(),
-            fleet,
+            fleet: Default::default(),
             removals: Removals::default(),
             inquiries: Inquiries::default(),
         }

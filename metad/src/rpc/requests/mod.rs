@@ -4,8 +4,8 @@
 mod early_ack;
 mod fair_queue;
 mod grouped;
-mod guesses;
 pub(crate) mod leader_index;
+mod prefetches;
 pub mod propose;
 pub(crate) mod read_gate;
 pub mod shape;

@@ -5,8 +5,8 @@
 //! A follower's state may be newer than that index, and a client may still contradict the newest changes
 //! (rpc/clients/leases). Such an answer waits until the leader has named its index as well.
 
-use super::guesses::{Asker, Guesses};
 use super::leader_index::LeaderIndex;
+use super::prefetches::{Asker, Prefetches};
 use super::propose::Clients;
 use super::status;
 use crate::error::Fatal;
@@ -28,7 +28,7 @@ use holdfast_rules::apply::Verdict;
 use holdfast_rules::apply::sessions::access;
 use holdfast_rules::query;
 use holdfast_rules::query::depends::{self, Depends};
-use holdfast_rules::query::guess::Walk;
+use holdfast_rules::query::prefetch::Walk;
 use holdfast_rules::store::{KvCommit, KvRead, StoreError, read};
 use parking_lot::Mutex;
 use prost::Message;
@@ -55,8 +55,8 @@ pub struct Ask {
 }
 
 impl Ask {
-    fn is_guess(&self) -> bool {
-        matches!(self.query.ask, Some(pb::query::Ask::Guess(_))) && self.outbox.can_lease()
+    fn is_prefetch(&self) -> bool {
+        matches!(self.query.ask, Some(pb::query::Ask::Prefetch(_))) && self.outbox.can_lease()
     }
 
     fn precedes_deletions(&self) -> bool {
@@ -93,7 +93,7 @@ pub struct ReadGate {
     leases: Arc<Leases>,
     owners: Arc<Owners>,
     leader: LeaderIndex,
-    guesses: Guesses,
+    prefetches: Prefetches,
     state: Mutex<State>,
 }
 
@@ -105,8 +105,8 @@ impl ReadGate {
         Clients { hub, leases, owners }: Clients,
         leader: LeaderIndex,
     ) -> Arc<ReadGate> {
-        let (guesses, state) = (Guesses::new(), Mutex::default());
-        Arc::new(ReadGate { node, fatal, sealing, hub, leases, owners, leader, guesses, state })
+        let (prefetches, state) = (Prefetches::new(), Mutex::default());
+        Arc::new(ReadGate { node, fatal, sealing, hub, leases, owners, leader, prefetches, state })
     }
 
     /// Answers queries whose shape was checked, now or after a quorum round.
@@ -225,9 +225,9 @@ impl ReadGate {
                     continue;
                 }
                 Ok(answered)
-                    if ask.is_guess() && matches!(answered.verdict, Verdict::Reply(_)) && undisputed == ALL =>
+                    if ask.is_prefetch() && matches!(answered.verdict, Verdict::Reply(_)) && undisputed == ALL =>
                 {
-                    task::spawn(self.clone().guess(ask, answered));
+                    task::spawn(self.clone().prefetch(ask, answered));
                     continue;
                 }
                 Ok(answered) if ask.precedes_deletions() && undisputed == ALL => {
@@ -266,15 +266,15 @@ impl ReadGate {
         status::failed(ask.request, status::failure(pb::FailureCode::Unavailable, String::new(), "this node stops"))
     }
 
-    /// Fills the empty answer to a guess, and sends it.
-    async fn guess(self: Arc<Self>, ask: Ask, Answered { volume, index, .. }: Answered) {
+    /// Fills the empty answer to a prefetch, and sends it.
+    async fn prefetch(self: Arc<Self>, ask: Ask, Answered { volume, index, .. }: Answered) {
         let Ask { outbox, query, request } = &ask;
-        let Some(wire @ pb::query::Ask::Guess(guess)) = &query.ask else { return };
+        let Some(wire @ pb::query::Ask::Prefetch(prefetch)) = &query.ask else { return };
         // If the generation changes meanwhile, the client ignores the whole answer.
-        let (mut walk, lease, began) = (Walk::new(query, guess), self.leases.generation(outbox), Instant::now());
+        let (mut walk, lease, began) = (Walk::new(query, prefetch), self.leases.generation(outbox), Instant::now());
         let (store, session) = (self.node.store(), query.session);
         let asker = Asker { store, hub: &self.hub, leases: &self.leases, outbox, session, volume };
-        let index = match self.guesses.walk(&mut walk, asker).await {
+        let index = match self.prefetches.walk(&mut walk, asker).await {
             Ok(last) => last.max(index),
             Err(error) => return outbox.respond([self.store_failed(&ask, &error)]),
         };

@@ -277,8 +277,8 @@ pub(crate) fn check_ask(view: &dyn KvRead, session: (u64, &Session), ask: &Ask) 
         // query/listings.rs checks the others.
         Ask::Listings(ask) => ask.starts.first().map_or(0, |start| start.ino),
         Ask::Changes(ask) => ask.root,
-        // query/follow.rs checks each file, and query/guess.rs each directory.
-        Ask::LockWait(_) | Ask::Group(_) | Ask::Follow(_) | Ask::Guess(_) => 0,
+        // query/follow.rs checks each file, and query/prefetch.rs each directory.
+        Ask::LockWait(_) | Ask::Group(_) | Ask::Follow(_) | Ask::Prefetch(_) => 0,
         Ask::Owned(ask) => ask.ino,
         Ask::ScanSlices(ask) if ask.ino != 0 => ask.ino,
         Ask::Source(ask) if ask.ino != 0 => ask.ino,

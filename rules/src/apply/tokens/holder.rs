@@ -95,7 +95,7 @@ pub(crate) fn may_do(op: &Op) -> bool {
 
 pub(crate) fn may_ask(ask: &Ask) -> bool {
     use Ask::*;
-    let on_names = matches!(ask, Lookup(_) | Readdir(_) | Guess(_) | Owned(_) | Totals(_) | Changes(_));
+    let on_names = matches!(ask, Lookup(_) | Readdir(_) | Prefetch(_) | Owned(_) | Totals(_) | Changes(_));
     let on_attributes = matches!(ask, Getattr(_) | Open(_) | Readlink(_) | GetXattr(_) | ListXattr(_) | Statfs(_));
     let on_data = matches!(ask, ReadSlices(_) | Follow(_) | OrphanUse(_));
     let compares = match ask {

@@ -89,8 +89,16 @@ pub async fn copy(
         if let Some(bucket) = options.bucket.as_ref().filter(|_| known.iter().all(|known| Some(known.id) != source)) {
             return Err(sources::unknown(&bucket.url));
         }
-        let (report, left, store_failures, copied_from, away) = Default::default();
-        let copying = Copying { tree, source, operator, report, left, store_failures, copied_from, away };
+        let copying = Copying {
+            tree,
+            source,
+            operator,
+            report: Default::default(),
+            left: Default::default(),
+            store_failures: Default::default(),
+            copied_from: Default::default(),
+            away: Default::default(),
+        };
         if options.dry_run {
             let count = async |group: Vec<Twins>| {
                 copying.report.borrow_mut().copied_bytes += bytes_of(&group);

@@ -61,7 +61,6 @@ impl<'a> Run<'a> {
         policy: &'a Policy,
         operator: &'a dyn Operator,
     ) -> Run<'a> {
-        let (listed, made, changing, has_objects, restored, report, slices) = Default::default();
         Run {
             tree,
             source_id,
@@ -71,13 +70,13 @@ impl<'a> Run<'a> {
             operator,
             reads_metadata,
             policy,
-            listed,
-            made,
-            changing,
-            has_objects,
-            restored,
-            report,
-            slices,
+            listed: Default::default(),
+            made: Default::default(),
+            changing: Default::default(),
+            has_objects: Default::default(),
+            restored: Default::default(),
+            report: Default::default(),
+            slices: Default::default(),
         }
     }
 

@@ -6,10 +6,10 @@ use crate::object::credentials::machine;
 use crate::object::credentials::renewal::patient;
 use crate::object::http::CONNECT_MAX;
 use crate::object::http::endpoint::{Dialect, Endpoint};
+use crate::object::http::proxy_check::ProxyCheck;
 use crate::object::http::rules::RulesReader;
 use crate::object::http::signer::Signer;
 use crate::object::http::wire::{Connector, FORBID_OVERWRITE};
-use crate::object::http::witness::Witness;
 use crate::object::settings::{BucketUrl, MACHINE, Settings, bucket_url};
 use holdfast_common::error::ClientError;
 use holdfast_daemon::files::text_file;
@@ -63,8 +63,8 @@ fn s3(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
         if settings.flag(MACHINE)? { machine::s3(settings, place.endpoint.as_deref())? } else { machine::plain_s3() };
     let region = settings.get("region").unwrap_or("us-east-1");
     let bucket_url = s3_bucket_url(&builder, &place, region, settings.flag("virtual_hosted")?);
-    let witness = Witness::of_bucket(&bucket_url);
-    let mut connector = settings.connector_to(witness);
+    let proxy_check = ProxyCheck::of_bucket(&bucket_url);
+    let mut connector = settings.connector_to(proxy_check);
     connector.tries_imds_v1 =
         builder.get_config_value(&AmazonS3ConfigKey::ImdsV1Fallback).is_some_and(|value| value != "false");
     let mut builder = builder
@@ -197,7 +197,7 @@ fn paid_by(settings: &Settings<'_>) -> Result<ClientOptions, ClientError> {
 fn gs(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
     let place = bucket_url(url, "gs")?;
     let options = paid_by(settings)?.with_allow_http(plain_http(place.endpoint.as_deref()));
-    let connector = settings.connector_to(place.witness());
+    let connector = settings.connector_to(place.proxy_check());
     let mut builder = GoogleCloudStorageBuilder::new()
         .with_disable_bulk_delete(true)
         .with_client_options(options.clone())
@@ -271,7 +271,7 @@ fn azure(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
         machine::plain_azure()
     };
     let options = client_options().with_allow_http(plain_http(place.endpoint.as_deref()));
-    let connector = settings.connector_to(place.witness());
+    let connector = settings.connector_to(place.proxy_check());
     let mut builder = builder
         .with_client_options(options.clone())
         .with_http_connector(connector.clone())
@@ -325,7 +325,7 @@ fn webdav(settings: &Settings<'_>, url: &str) -> Result<Opened, ClientError> {
         return Err(ClientError::Usage(format!("bucket URL {url:?}: for webdav, write http(s)://host/path")));
     }
     let options = webdav_options(settings)?;
-    let connector = settings.connector_to(Witness::of_collection(url));
+    let connector = settings.connector_to(ProxyCheck::of_collection(url));
     let build = |only_creates| {
         HttpBuilder::new()
             .with_url(url)

@@ -4,9 +4,9 @@
 use super::opened::Opened;
 use crate::buffer::AlignedBuf;
 use crate::object::http::batch::{Item, Undeleted};
+use crate::object::http::bucket_warnings::RuleFolders;
 use crate::object::http::cleaner::Cleaner;
-use crate::object::http::habits::RuleFolders;
-use crate::object::http::{listing, witness};
+use crate::object::http::{listing, proxy_check};
 use crate::object::interface::{Backend, NotDeleted, Object, Page, PageToken, Put, PutMode};
 use crate::object::policy::attempt::Attempt;
 use crate::object::settings::Settings;
@@ -41,13 +41,13 @@ impl fmt::Debug for RemoteStore {
 impl RemoteStore {
     /// The objects below `prefix`.
     pub fn open(mut opened: Opened, settings: &Settings<'_>, prefix: &str) -> Arc<dyn Backend> {
-        let habits = &settings.connector.habits;
+        let bucket_warnings = &settings.connector.bucket_warnings;
         let prefix = spelling::key_prefix(&settings.storage.url, &opened.path, prefix);
         let blocks = prefix.clone().join(BLOCKS_FOLDER);
-        habits.expect_volume(&prefix, &blocks);
+        bucket_warnings.expect_volume(&prefix, &blocks);
         if let Some(reader) = opened.rules.take() {
             let top = spelling::key_prefix(&settings.storage.url, &opened.path, "");
-            habits.read_settings_with(reader, RuleFolders { top, blocks });
+            bucket_warnings.read_settings_with(reader, RuleFolders { top, blocks });
         }
         let storage_class = settings.get("storage_class").map(str::to_owned);
         Arc::new(RemoteStore { opened, prefix, storage_class, cleaner: settings.cleaner() })
@@ -222,7 +222,7 @@ impl RemoteStore {
     /// A WebDAV server whose disk is away lacks all objects, and their folder too.
     async fn check_folder(&self) -> Result<(), ObjectError> {
         if self.is_webdav() && !self.opened.endpoint.has_collection(&self.prefix).await? {
-            return Err(witness::no_folder(self.prefix.as_ref()));
+            return Err(proxy_check::no_folder(self.prefix.as_ref()));
         }
         Ok(())
     }

@@ -9,8 +9,8 @@ use crate::object::backend::kinds;
 use crate::object::http::classify::{self, Intent};
 use crate::object::http::cleaner::Cleaner;
 use crate::object::http::pool::Pool;
+use crate::object::http::proxy_check::ProxyCheck;
 use crate::object::http::reply::Reply;
-use crate::object::http::witness::Witness;
 use crate::object::http::{self, listing, transport};
 use crate::object::permissions::Permissions;
 use crate::object::policy::attempt::Attempt;
@@ -49,7 +49,7 @@ pub struct Webdav {
     lister: Server,
     /// Without a slash at its end.
     url: Url,
-    witness: Option<Witness>,
+    proxy_check: Option<ProxyCheck>,
     refusals: Arc<Refusals>,
     policy: RetryPolicy,
     cleaner: Cleaner,
@@ -68,7 +68,7 @@ impl Webdav {
             http: http.map_err(|why| ClientError::Usage(format!("storage webdav: {why}")))?,
             lister,
             url: Url::parse(url).map_err(|error| unusable(&error))?,
-            witness: Witness::of_collection(url),
+            proxy_check: ProxyCheck::of_collection(url),
             refusals: settings.connector.refusals.clone(),
             policy: settings.connector.policy,
             cleaner: settings.cleaner(),
@@ -96,8 +96,8 @@ impl Webdav {
         };
         let once = || async {
             let mut reply = send().await?;
-            if let Some(witness) = self.witness.as_ref().filter(|_| self.doubts(method, reply.status())) {
-                witness.check_presence(&HttpClient::new(self.http.client()), reply.status(), false).await?;
+            if let Some(proxy_check) = self.proxy_check.as_ref().filter(|_| self.doubts(method, reply.status())) {
+                proxy_check.check_presence(&HttpClient::new(self.http.client()), reply.status(), false).await?;
                 // The server may have come back just now, so only a second refusal counts.
                 reply = send().await?;
             }

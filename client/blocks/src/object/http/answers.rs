@@ -2,7 +2,7 @@
 //! ASCII, with a length, a date and an ETag, and exactly the range that was asked for. The bytes are always those that
 //! the store keeps, also of an object with a Content-Encoding.
 
-use super::habits::Habits;
+use super::bucket_warnings::BucketWarnings;
 use super::listing::in_ascii;
 use crate::object::ObjectError;
 use crate::object::policy::attempt::Attempt;
@@ -35,7 +35,7 @@ pub fn of_size(size: u64) -> Extensions {
 pub struct Read<'a> {
     pub client: HttpClient,
     pub request: &'a HttpRequest,
-    pub habits: &'a Habits,
+    pub bucket_warnings: &'a BucketWarnings,
     /// The store has unpacked an object, as Google does unless a request accepts gzip.
     pub unpacks: &'a AtomicBool,
 }
@@ -53,7 +53,7 @@ impl Read<'_> {
             response = if self.request.method() == Method::HEAD {
                 self.sized(response).await?
             } else {
-                let is_block = self.habits.is_block(self.request.uri().path());
+                let is_block = self.bucket_warnings.is_block(self.request.uri().path());
                 whole(response, if is_block { BLOCK_OBJECT_BYTES_MAX } else { OTHER_OBJECT_BYTES_MAX }).await?
             };
         }
@@ -163,7 +163,7 @@ impl Read<'_> {
                 // Without a length, only the end of the body tells whether this is the object that the reader means.
                 let until = if size.is_some() { wanted.end } else { u64::MAX };
                 let end = take(response.into_body(), 0, at..wanted.end, until, bytes).await?;
-                self.habits.notice_whole_object(at > 0 || size.unwrap_or(end) > wanted.end);
+                self.bucket_warnings.notice_whole_object(at > 0 || size.unwrap_or(end) > wanted.end);
                 return Ok(size.or(Some(end)));
             }
             if !sent.contains(&at) {

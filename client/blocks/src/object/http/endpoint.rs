@@ -3,8 +3,8 @@
 //! classes, and search the names of deleted objects for error codes. No message of this file contains a credential.
 
 use super::batch::{self, Undeleted};
+use super::bucket_warnings::BucketWarnings;
 use super::cleaner::Cleaner;
-use super::habits::Habits;
 use super::listing::{self, Page};
 use super::signer::Signer;
 use super::transport;
@@ -46,7 +46,7 @@ pub struct Endpoint {
     signer: Signer,
     client: HttpClient,
     policy: RetryPolicy,
-    habits: Arc<Habits>,
+    bucket_warnings: Arc<BucketWarnings>,
     cleaner: Cleaner,
 }
 
@@ -68,7 +68,7 @@ impl Endpoint {
             signer,
             client: connector.connect(options)?,
             policy: connector.policy,
-            habits: connector.habits.clone(),
+            bucket_warnings: connector.bucket_warnings.clone(),
             cleaner,
         })
     }
@@ -169,7 +169,7 @@ impl Endpoint {
         let is_azure = self.dialect == Dialect::Azure;
         let request = if is_azure { self.batch_of_azure(paths).await? } else { self.batch_of_s3(paths)? };
         let reply = self.send(request).await?.unwrap_or_default();
-        self.habits.notice_batch(&reply);
+        self.bucket_warnings.notice_batch(&reply);
         let reply = String::from_utf8_lossy(&reply);
         let (undeleted, answered_count) = if is_azure {
             (batch::of_azure(&reply), batch::count_of_azure(&reply))

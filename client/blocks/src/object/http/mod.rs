@@ -3,12 +3,13 @@
 
 pub mod answers;
 pub mod batch;
+pub mod bucket_warnings;
 pub mod classify;
 pub mod cleaner;
 pub mod endpoint;
-pub mod habits;
 pub mod listing;
 pub mod pool;
+pub mod proxy_check;
 pub mod receipt;
 pub mod reply;
 pub mod rules;
@@ -17,7 +18,6 @@ pub mod tls;
 pub mod transport;
 pub mod uploads;
 pub mod wire;
-pub mod witness;
 pub mod xml;
 
 use holdfast_common::error::with_causes;

@@ -2,17 +2,17 @@
 //! - Bodies of puts are sent in pieces, so that their progress is seen.
 //! - A part of an upload is repeated if it fails. The crate would begin with the first one.
 //! - Each failed reply is classified here, because the crate keeps only a text of it. The crate also drops headers that
-//!   we need: the checksum of what the store has received, and `habits`. `answers` tidies them.
+//!   we need: the checksum of what the store has received, and `bucket_warnings`. `answers` tidies them.
 //!
 //! The listings and batch deletions of `endpoint` take the same connections.
 
 use super::answers::{self, Read};
+use super::bucket_warnings::BucketWarnings;
 use super::classify::{self, Intent};
-use super::habits::Habits;
 use super::pool::Pool;
+use super::proxy_check::{self, ProxyCheck};
 use super::receipt::check_receipt;
 use super::reply::Reply;
-use super::witness::{self, Witness};
 use super::{listing, transport, uploads, xml};
 use crate::object::policy::attempt::Attempt;
 use crate::object::policy::backoff::RetryPolicy;
@@ -54,9 +54,9 @@ pub enum OwnRequest {
 pub struct Connector {
     /// For the pages of listings, and the parts of uploads.
     pub policy: RetryPolicy,
-    pub habits: Arc<Habits>,
+    pub bucket_warnings: Arc<BucketWarnings>,
     /// None: each 404 is the store's own.
-    pub witness: Option<Witness>,
+    pub proxy_check: Option<ProxyCheck>,
     pub refusals: Arc<Refusals>,
     /// Gives each PUT the condition that its object is new.
     pub only_creates: bool,
@@ -140,7 +140,7 @@ impl Wire {
     /// Whether crate object_store asks for the volume's folder, as it does after a put has found no parent.
     fn would_recreate_folder(&self, request: &HttpRequest) -> bool {
         let is_of_prepare = request.extensions().get() == Some(&OwnRequest::Folder);
-        request.method() == "MKCOL" && !is_of_prepare && self.own.habits.is_folder(request.uri().path())
+        request.method() == "MKCOL" && !is_of_prepare && self.own.bucket_warnings.is_folder(request.uri().path())
     }
 
     /// Takes the place of a request that would create the volume's folder. In an empty mount point, new objects would
@@ -150,19 +150,19 @@ impl Wire {
         *find.method_mut() = Method::from_bytes(b"PROPFIND").unwrap_or_default();
         find.headers_mut().insert("depth", HeaderValue::from_static("0"));
         let reply = self.once(&find).await?;
-        if reply.status().is_success() { Ok(reply) } else { Err(witness::no_folder(request.uri().path())) }
+        if reply.status().is_success() { Ok(reply) } else { Err(proxy_check::no_folder(request.uri().path())) }
     }
 
     /// None: the request goes to a service for credentials, or to a cloud, which marks each reply.
-    fn witness(&self, request: &HttpRequest) -> Option<&Witness> {
-        self.own.witness.as_ref().filter(|witness| witness.covers(request))
+    fn proxy_check(&self, request: &HttpRequest) -> Option<&ProxyCheck> {
+        self.own.proxy_check.as_ref().filter(|proxy_check| proxy_check.covers(request))
     }
 
     /// Whether a refusal of this request is retried unless it is the store's own. For the objects of a volume,
     /// `Store` decides that, after it has tried new credentials.
     fn doubts(&self, request: &HttpRequest) -> bool {
-        let is_decided_here = is_listing(request) || !self.own.habits.has_blocks();
-        is_decided_here && self.own.refusals.need_proof() && self.witness(request).is_some()
+        let is_decided_here = is_listing(request) || !self.own.bucket_warnings.has_blocks();
+        is_decided_here && self.own.refusals.need_proof() && self.proxy_check(request).is_some()
     }
 
     async fn once(&self, request: &HttpRequest) -> Result<HttpResponse, ObjectError> {
@@ -183,11 +183,11 @@ impl Wire {
         }
         let is_stale = cause.outcome() == Outcome::NewCredentials || cause == Cause::ClockSkew;
         // WebDAV has no token to renew.
-        is_stale && !self.is_webdav() && (is_listing(request) || !self.own.habits.has_blocks())
+        is_stale && !self.is_webdav() && (is_listing(request) || !self.own.bucket_warnings.has_blocks())
     }
 
     fn is_webdav(&self) -> bool {
-        self.own.witness.as_ref().is_some_and(|witness| witness.is_webdav)
+        self.own.proxy_check.as_ref().is_some_and(|proxy_check| proxy_check.is_webdav)
     }
 
     async fn exchange(&self, request: &HttpRequest) -> Result<HttpResponse, ObjectError> {
@@ -239,7 +239,7 @@ impl Wire {
 
     fn classify(&self, request: &HttpRequest, reply: &Reply) -> ObjectError {
         if let Some(region) = reply.other_region(request.headers()) {
-            self.own.habits.other_region.get_or_init(|| region.clone());
+            self.own.bucket_warnings.other_region.get_or_init(|| region.clone());
             return ObjectError::new(
                 Cause::OtherRegion,
                 format!(
@@ -249,7 +249,7 @@ impl Wire {
         }
         let error = reply.error();
         match error.cause() {
-            Some(Cause::Throttled) => self.own.habits.notice_busy(),
+            Some(Cause::Throttled) => self.own.bucket_warnings.notice_busy(),
             Some(cause) if cause.outcome() == Outcome::NewCredentials => self.own.refusals.note_refused_token(),
             Some(Cause::TooLarge) if reply.status == 413 => return too_large(request.body().content_length()),
             _ => {}
@@ -263,13 +263,13 @@ impl Wire {
         sent: Option<&[Bytes]>,
         mut response: HttpResponse,
     ) -> Result<HttpResponse, ObjectError> {
-        if !self.own.refusals.need_proof() && self.witness(request).is_some() && !is_batch(request) {
+        if !self.own.refusals.need_proof() && self.proxy_check(request).is_some() && !is_batch(request) {
             self.own.refusals.note_success();
         }
         let path = request.uri().path();
         let headers = response.headers_mut();
-        self.own.habits.notice(request.method().as_str(), headers);
-        self.own.habits.warn_if_block_expires(path, headers).await;
+        self.own.bucket_warnings.notice(request.method().as_str(), headers);
+        self.own.bucket_warnings.warn_if_block_expires(path, headers).await;
         if let Some(body) = sent {
             check_receipt(request.headers(), headers, body)
                 .map_err(|wrong| ObjectError::new(Cause::Misstored, wrong))?;
@@ -286,8 +286,8 @@ impl Wire {
         let mut response = match body {
             Some(body) => self.put(request, body).await?,
             None if matches!(request.method().as_str(), "GET" | "HEAD") && !is_listing(request) => {
-                let (client, habits) = (self.client(), &*self.own.habits);
-                Box::pin(Read { client, request, habits, unpacks: &self.unpacks }.answer()).await?
+                let (client, bucket_warnings) = (self.client(), &*self.own.bucket_warnings);
+                Box::pin(Read { client, request, bucket_warnings, unpacks: &self.unpacks }.answer()).await?
             }
             None => self.client().execute(request.clone()).await?,
         };
@@ -301,14 +301,14 @@ impl Wire {
         let status = reply.status;
         let is_doubted = classify::may_be_of_proxy(status.as_u16()) && self.doubts(request);
         let needs_witness = is_doubted || matches!(status.as_u16(), 404 | 410);
-        let Some(witness) = needs_witness.then(|| self.witness(request)).flatten() else { return Ok(false) };
-        let is_marked = witness::is_marked(request.method(), reply);
-        let is_away = if is_marked { reply.cause() == Cause::NoBucket } else { !witness.may_be_unmarked(status) };
+        let Some(proxy_check) = needs_witness.then(|| self.proxy_check(request)).flatten() else { return Ok(false) };
+        let is_marked = proxy_check::is_marked(request.method(), reply);
+        let is_away = if is_marked { reply.cause() == Cause::NoBucket } else { !proxy_check.may_be_unmarked(status) };
         if is_doubted && is_away {
             return Err(ObjectError::new(Cause::Transient, reply.summary()));
         }
         if !is_marked {
-            witness.check_presence(&self.client(), status, self.own.habits.has_blocks()).await?;
+            proxy_check.check_presence(&self.client(), status, self.own.bucket_warnings.has_blocks()).await?;
         }
         Ok(!is_marked)
     }
@@ -373,9 +373,11 @@ impl Answer {
     fn is_unproven_deletion(&self) -> bool {
         match self {
             Answer::Success(response) => {
-                response.status() != StatusCode::NO_CONTENT && !witness::has_store_header(response.headers())
+                response.status() != StatusCode::NO_CONTENT && !proxy_check::has_store_header(response.headers())
             }
-            Answer::Failure(reply) => reply.cause() == Cause::Missing && !witness::is_marked(&Method::DELETE, reply),
+            Answer::Failure(reply) => {
+                reply.cause() == Cause::Missing && !proxy_check::is_marked(&Method::DELETE, reply)
+            }
         }
     }
 

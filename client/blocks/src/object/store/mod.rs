@@ -20,7 +20,7 @@ mod refusing;
 pub use pages::Pages;
 pub use refusing::refusing;
 
-use super::http::habits::Habits;
+use super::http::bucket_warnings::BucketWarnings;
 use super::policy::deletions::{Deletions, Pending};
 use super::policy::pace::Direction;
 use super::policy::rates::Flow;
@@ -72,7 +72,7 @@ struct Shared {
     conditions: Conditions,
     deletions: Deletions,
     refusals: Arc<Refusals>,
-    habits: Arc<Habits>,
+    bucket_warnings: Arc<BucketWarnings>,
     has_atomic_puts: bool,
     has_folder: bool,
 }
@@ -80,7 +80,7 @@ struct Shared {
 /// What a store behind HTTP shares with its connections.
 #[derive(Default)]
 pub(super) struct Server {
-    pub habits: Arc<Habits>,
+    pub bucket_warnings: Arc<BucketWarnings>,
     pub refusals: Arc<Refusals>,
     pub rotation: Option<Arc<Rotation>>,
 }
@@ -103,7 +103,7 @@ impl Store {
             conditions: Conditions::default(),
             deletions: Deletions::new(policy.batch_max),
             refusals: server.refusals,
-            habits: server.habits,
+            bucket_warnings: server.bucket_warnings,
             has_atomic_puts: policy.has_atomic_puts,
             has_folder: policy.has_folder,
         };
@@ -353,17 +353,17 @@ impl Store {
     /// What this store does with objects that costs money or loses data, as far as its replies have told. One sentence
     /// for each.
     pub fn warnings(&self) -> Vec<String> {
-        self.shared.habits.warnings()
+        self.shared.bucket_warnings.warnings()
     }
 
     /// Reads the bucket's lifecycle rules and versioning for `warnings`, where the store and the keys allow that.
     pub fn read_bucket_settings(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.shared.habits.read_settings())
+        Box::pin(self.shared.bucket_warnings.read_settings())
     }
 
     /// The same for the rules of a folder with backups, which lies directly below the bucket's URL.
     pub fn read_backup_rules<'a>(&'a self, folder: &'a str) -> BoxFuture<'a, ()> {
-        Box::pin(self.shared.habits.read_backup_rules(folder))
+        Box::pin(self.shared.bucket_warnings.read_backup_rules(folder))
     }
 
     /// Retries refusals from the first request on, as if the store had served one, and those of reads as those of puts.

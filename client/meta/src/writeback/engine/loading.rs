@@ -60,14 +60,14 @@ impl Engine {
     /// Ends the loading, with the records if they have come. False: the directory is given up, so call `forgotten`.
     pub fn loaded(&mut self, dir: u64, pairs: Option<Vec<pb::StatePair>>, now: Instant) -> bool {
         let loading = self.loading.remove(&dir).unwrap_or_default();
-        self.worth.loaded(dir, pairs.as_ref().map_or(0, Vec::len), now);
+        self.policy.loaded(dir, pairs.as_ref().map_or(0, Vec::len), now);
         self.under_way.values_mut().for_each(|requests| requests.may_be_outdated = true);
         let is_unsure = |ino| loading.changed.contains(&ino) || self.under_way.contains_key(&ino);
         let is_kept = !loading.is_given_up && pairs.is_some_and(|pairs| self.known.load(dir, pairs, is_unsure).is_ok());
         if is_kept {
             self.used.insert(dir, now);
         } else {
-            self.worth.pause(dir, now);
+            self.policy.pause(dir, now);
             self.leave(dir);
         }
         is_kept

@@ -33,7 +33,7 @@ impl Engine {
         }
         for dir in &dirs {
             if !self.is_loading(*dir) {
-                self.worth.pause(*dir, now);
+                self.policy.pause(*dir, now);
             }
             self.leave(*dir);
         }
@@ -74,7 +74,7 @@ impl Engine {
         let gone: Vec<u64> = gone.map(|(_, (_, dir))| dir).collect();
         for dir in &gone {
             if is_short {
-                self.worth.pause(*dir, now);
+                self.policy.pause(*dir, now);
             }
             self.leave(*dir);
         }

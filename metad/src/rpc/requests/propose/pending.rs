@@ -129,8 +129,16 @@ impl Pending {
     ) -> (u64, Bytes) {
         let mut log_entry = pb::LogEntry { time: Some(time), mutations: Vec::new(), tight, sets_clock };
         let since = Instant::now();
-        let (waiters, identities, retries, asked, entry) = Default::default();
-        let mut batch = Batch { waiters, identities, retries, asked, entry, tight, since, term };
+        let mut batch = Batch {
+            waiters: Default::default(),
+            identities: Default::default(),
+            retries: Default::default(),
+            asked: Default::default(),
+            entry: Default::default(),
+            tight,
+            since,
+            term,
+        };
         let (mut bytes, mut slices, mut taken) = (0, 0, Vec::new());
         let is_shared = self.switched.is_some_and(|at| since.saturating_duration_since(at) < SHARED_FOR);
         while taken.len() < if is_shared { SHARED_ENTRY_MUTATIONS_MAX } else { ENTRY_MUTATIONS_MAX }

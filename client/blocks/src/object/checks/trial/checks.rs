@@ -56,7 +56,7 @@ pub async fn first_put(trial: &Trial) -> Verdict {
         Err(error @ ObjectError::Refused(_)) if trial.storage.kind == "s3" => error,
         put => return put.map(|()| None),
     };
-    if let Some(region) = trial.habits.other_region.get() {
+    if let Some(region) = trial.bucket_warnings.other_region.get() {
         trial.advise(&format!("--region {region}"));
     } else if error.is(Cause::NeedsVirtualHost) {
         trial.advise("--option virtual_hosted=true");
@@ -77,7 +77,7 @@ pub async fn first_put(trial: &Trial) -> Verdict {
 /// What the replies to all other requests have told.
 pub fn bucket_settings(trial: &Trial) -> Verdict {
     let warnings = Some(trial.store.warnings().join("; ")).filter(|text| !text.is_empty());
-    if trial.habits.loses_objects() { Err(wrong(warnings.unwrap_or_default())) } else { Ok(warnings) }
+    if trial.bucket_warnings.loses_objects() { Err(wrong(warnings.unwrap_or_default())) } else { Ok(warnings) }
 }
 
 /// Puts an object, and reads it at once.

@@ -8,8 +8,8 @@ use super::steps::{self, Listed, noise, wrong};
 use super::tuning;
 use crate::object::export::{self, Buffers, PART_BYTES, Seal, Target};
 use crate::object::folders::Folders;
+use crate::object::http::bucket_warnings::BucketWarnings;
 use crate::object::http::cleaner::Cleaner;
-use crate::object::http::habits::Habits;
 use crate::object::open::{open_watched, settings_of};
 use crate::object::policy::refusals::Refusals;
 use crate::object::source::Source;
@@ -79,7 +79,7 @@ pub struct Trial {
     /// The same objects, as an import and an export see them.
     source: Source,
     target: Arc<dyn Target>,
-    habits: Arc<Habits>,
+    bucket_warnings: Arc<BucketWarnings>,
     cleaner: Cleaner,
     /// Keys that may exist, also if no listing shows them.
     written: Mutex<BTreeSet<String>>,
@@ -97,7 +97,8 @@ impl Trial {
         storage.options.entry("retry_deadline_ms".to_owned()).or_insert_with(|| DEADLINE_MS.to_string());
         let storage = Folders::of(&storage).map_or(storage, |folders| folders.literal);
         let prefix = format!("holdfast-objbench-{:016x}", random::number());
-        let (store, habits) = open_watched(&storage, &format!("{prefix}/"), Arc::default(), None, Refusals::default())?;
+        let (store, bucket_warnings) =
+            open_watched(&storage, &format!("{prefix}/"), Arc::default(), None, Refusals::default())?;
         let (url, cleaner) = (storage.url.trim().trim_end_matches('/'), settings_of(&storage)?.0.cleaner());
         if storage.kind != "file" && url.contains(['?', '#']) {
             return Err(ClientError::Usage("the bucket URL has a query: give it without".to_owned()));
@@ -119,7 +120,7 @@ impl Trial {
             storage,
             prefix,
             store,
-            habits,
+            bucket_warnings,
             cleaner,
         })
     }

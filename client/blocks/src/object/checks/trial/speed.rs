@@ -135,7 +135,7 @@ pub async fn all(trial: &Trial) -> Verdict {
         |number| async move { store.get_range(&format!("blocks/{number}"), 0..SMALL_BYTES as u64).await.map(drop) };
     measure(trial, "get range", SMALL_BYTES, Load::serial(blocks.min(SAMPLES_MAX)), range).await?;
 
-    let busy = trial.habits.busy_count();
+    let busy = trial.bucket_warnings.busy_count();
     if busy > 0 {
         trial.advise(&format!("--option requests_max={}", plan.at_once.div_ceil(2)));
     }

@@ -1,35 +1,35 @@
-//! Answers guesses (client/meta/src/leases/prefetch.md). They take turns, and together get a bounded share of one core.
-//! No other request waits for a guess, and a guess waits for no client.
+//! Answers prefetches (client/meta/src/leases/prefetch.md). They take turns, and together get a bounded share of one
+//! core. No other request waits for a prefetch, and a prefetch waits for no client.
 
 use crate::raft::state::state_machine::{NodeStore, applied_index};
 use crate::rpc::clients::leases::Leases;
 use crate::rpc::clients::outbox::Outbox;
 use crate::rpc::clients::push::Hub;
-use holdfast_proto::guess::UNDER_WAY_MAX;
-use holdfast_rules::query::guess::Walk;
+use holdfast_proto::prefetch::UNDER_WAY_MAX;
+use holdfast_rules::query::prefetch::Walk;
 use holdfast_rules::store::{KvCommit, StoreError};
 use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Guesses of all clients that are under way. Each may gather 2 MiB. A further one gets an empty answer.
+/// Prefetches of all clients that are under way. Each may gather 2 MiB. A further one gets an empty answer.
 const ALL_UNDER_WAY_MAX: usize = 32;
 const TURN: Duration = Duration::from_micros(500);
-/// Guesses get one part in so many of the time.
+/// Prefetches get one part in so many of the time.
 const SHARE: u32 = 4;
 /// They may use their share of this time in advance.
 const BURST: Duration = Duration::from_secs(1);
-/// Then a guess is answered with what it has. A client suspects its leader after twice this time.
+/// Then a prefetch is answered with what it has. A client suspects its leader after twice this time.
 const ANSWER_WITHIN: Duration = Duration::from_millis(250);
 
-pub(super) struct Guesses {
-    /// The stream of each guess under way.
+pub(super) struct Prefetches {
+    /// The stream of each prefetch under way.
     streams: Mutex<Vec<u64>>,
     /// The work so far has used the share up to this moment. Its holder has the turn, and waiters get it in order.
     used_until: tokio::sync::Mutex<Instant>,
 }
 
-/// Where a guess reads, and for whom.
+/// Where a prefetch reads, and for whom.
 pub(super) struct Asker<'a> {
     pub store: &'a NodeStore,
     pub hub: &'a Hub,
@@ -39,9 +39,9 @@ pub(super) struct Asker<'a> {
     pub volume: u32,
 }
 
-impl Guesses {
-    pub fn new() -> Guesses {
-        Guesses { streams: Mutex::default(), used_until: Instant::now().into() }
+impl Prefetches {
+    pub fn new() -> Prefetches {
+        Prefetches { streams: Mutex::default(), used_until: Instant::now().into() }
     }
 
     /// Walks as far as the time allows. Returns the log index of the last step; 0: there was none.
@@ -52,7 +52,7 @@ impl Guesses {
             store.view(|view| {
                 index = applied_index(view)?;
                 let now = std::time::Instant::now();
-                let mut lease = |inode| leases.grant_guess(outbox, volume, inode, index, now);
+                let mut lease = |inode| leases.grant_prefetch(outbox, volume, inode, index, now);
                 let shown = walk.step(view, index, &mut lease)?;
                 // An ended session is shown nothing, and must not get a new set.
                 if !shown.is_empty() {
@@ -94,18 +94,18 @@ impl Guesses {
             return None;
         }
         streams.push(stream);
-        Some(Place { guesses: self, stream })
+        Some(Place { prefetches: self, stream })
     }
 }
 
 struct Place<'a> {
-    guesses: &'a Guesses,
+    prefetches: &'a Prefetches,
     stream: u64,
 }
 
 impl Drop for Place<'_> {
     fn drop(&mut self) {
-        let mut streams = self.guesses.streams.lock();
+        let mut streams = self.prefetches.streams.lock();
         if let Some(at) = streams.iter().position(|stream| *stream == self.stream) {
             streams.swap_remove(at);
         }
@@ -118,8 +118,8 @@ mod tests {
     use futures::FutureExt;
 
     #[tokio::test(start_paused = true)]
-    async fn endless_guesses_share_a_quarter_of_the_time_equally() {
-        let (guesses, began) = (Guesses::new(), Instant::now());
+    async fn endless_prefetches_share_a_quarter_of_the_time_equally() {
+        let (prefetches, began) = (Prefetches::new(), Instant::now());
         let client = async |stream| {
             let mut worked = Duration::ZERO;
             while began.elapsed() < 20 * BURST {
@@ -129,7 +129,7 @@ mod tests {
                     worked += TURN;
                     Ok::<_, ()>(true)
                 };
-                guesses.in_turns(stream, step).await.expect("works");
+                prefetches.in_turns(stream, step).await.expect("works");
             }
             worked.as_millis()
         };
@@ -139,10 +139,10 @@ mod tests {
 
     #[tokio::test]
     async fn greedy_streams_leave_places_to_others() {
-        let guesses = Guesses::new();
-        let places: Vec<_> = (0..1_000).filter_map(|ask| guesses.admit(ask / 10)).collect();
+        let prefetches = Prefetches::new();
+        let places: Vec<_> = (0..1_000).filter_map(|ask| prefetches.admit(ask / 10)).collect();
         assert_eq!((places.len(), places.last().map(|place| place.stream)), (ALL_UNDER_WAY_MAX, Some(21)));
         drop(places);
-        assert!(guesses.streams.lock().is_empty());
+        assert!(prefetches.streams.lock().is_empty());
     }
 }

@@ -1,5 +1,5 @@
-//! Leases for guesses. A guess gets a directory only if that costs nobody else anything now: the directory is quiet, no
-//! change of it is open, and the table has room to spare. Once granted, it is a lease like any other.
+//! Leases for prefetches. A prefetch gets a directory only if that costs nobody else anything now: the directory is
+//! quiet, no change of it is open, and the table has room to spare. Once granted, it is a lease like any other.
 
 use super::{DIRS_MAX, Dir, Leases, Table};
 use crate::rpc::clients::outbox::Outbox;
@@ -8,7 +8,7 @@ use holdfast_rules::apply::EVERY_DIR;
 use holdfast_rules::query::leased::Covered;
 use std::time::{Duration, Instant};
 
-/// A directory is not guessed for so long after a change.
+/// A directory is not prefetched for so long after a change.
 const QUIET_AFTER: Duration = Duration::from_secs(1);
 /// Remembered changes.
 const SLOTS: u64 = 16_381;
@@ -54,7 +54,14 @@ impl Leases {
     }
 
     /// Leases an inode as it is at `index`, or refuses.
-    pub(crate) fn grant_guess(&self, outbox: &Outbox, volume: u32, inode: Covered, index: u64, now: Instant) -> bool {
+    pub(crate) fn grant_prefetch(
+        &self,
+        outbox: &Outbox,
+        volume: u32,
+        inode: Covered,
+        index: u64,
+        now: Instant,
+    ) -> bool {
         let dir = (volume, inode.scope);
         let mut table = self.table.lock();
         let is_calm = |dir: Dir| table.last_changes.is_quiet(dir, index, now) && !table.barriers.is_open(dir);
@@ -63,12 +70,12 @@ impl Leases {
         if is_contended || is_paused || !is_calm(dir) || !is_calm((dir.0, EVERY_DIR)) {
             return false;
         }
-        let dirs_max = table.dirs_max_for_guesses();
+        let dirs_max = table.dirs_max_for_prefetches();
         let Some(client) = table.clients.get(&outbox.number()).filter(|client| !client.is_full) else { return false };
         if client.dirs.len() >= dirs_max && !client.dirs.contains(&dir) {
             return false;
         }
-        if !bugs::planted(Bug::UnrecordedGuess) {
+        if !bugs::planted(Bug::UnrecordedPrefetch) {
             table.add_holder(dir, outbox);
             table.inodes.add_cacher((volume, inode.ino), outbox.number());
         }
@@ -90,8 +97,8 @@ impl Leases {
 }
 
 impl Table {
-    /// Guesses stop well before they would use up the allowance of any client.
-    fn dirs_max_for_guesses(&self) -> usize {
+    /// Prefetches stop well before they would use up the allowance of any client.
+    fn dirs_max_for_prefetches(&self) -> usize {
         let share = match self.leased_max {
             Some(max) if self.leased_count >= max / 8 * 3 => 0,
             Some(max) if self.leased_count >= max / 4 => max / 4 / self.clients.len().max(1),

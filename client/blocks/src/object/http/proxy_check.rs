@@ -19,22 +19,22 @@ const STORE_IS_AWAY: &str = "the store is away behind a proxy, or the bucket URL
 
 /// The bucket to request after a refusal without a mark.
 #[derive(Clone, Debug)]
-pub struct Witness {
+pub struct ProxyCheck {
     /// Ends with a slash.
     url: Url,
     pub is_webdav: bool,
 }
 
-impl Witness {
+impl ProxyCheck {
     /// None: this is no URL.
-    pub fn of_bucket(url: &str) -> Option<Witness> {
+    pub fn of_bucket(url: &str) -> Option<ProxyCheck> {
         let url = Url::parse(&format!("{}/", url.trim_end_matches('/'))).ok()?;
-        Some(Witness { url, is_webdav: false })
+        Some(ProxyCheck { url, is_webdav: false })
     }
 
     /// The same for a collection of WebDAV.
-    pub fn of_collection(url: &str) -> Option<Witness> {
-        Some(Witness { is_webdav: true, ..Witness::of_bucket(url)? })
+    pub fn of_collection(url: &str) -> Option<ProxyCheck> {
+        Some(ProxyCheck { is_webdav: true, ..ProxyCheck::of_bucket(url)? })
     }
 
     /// Whether a request goes to the store, and not to a service for credentials.

@@ -8,7 +8,7 @@ use super::*;
 use holdfast_proto::pb::FileKind;
 use holdfast_proto::{Op, ROOT_INO, session_key};
 use holdfast_rules::apply::{Outcome, Verdict, apply_entry};
-use holdfast_rules::query::{self, guess::Walk};
+use holdfast_rules::query::{self, prefetch::Walk};
 use holdfast_rules::store::{KvCommit, mem_store::MemStore};
 
 const UUID: [u8; 16] = [7; 16];
@@ -21,10 +21,10 @@ struct Scene {
     seq: u64,
     leases: Leases,
     /// Their answers arrive during the next wait.
-    guesses: Vec<(pb::GuessQuery, Era, Answered)>,
+    prefetches: Vec<(pb::PrefetchQuery, Era, Answered)>,
     waits: usize,
-    guessed_bytes: usize,
-    guesses_count: usize,
+    prefetched_bytes: usize,
+    prefetches_count: usize,
 }
 
 impl Scene {
@@ -92,8 +92,8 @@ impl Scene {
         let query = pb::Query { session: self.session, key, ask: Some(ask.clone()), ..Default::default() };
         let Ok(Verdict::Reply(reply)) = self.store.view(|view| query::answer(view, &query)) else { panic!("{ask:?}") };
         let advice = self.leases.advise(&ask);
-        if let Some(guess) = advice.guess {
-            self.guess(&query, guess, advice.era);
+        if let Some(prefetch) = advice.prefetch {
+            self.prefetch(&query, prefetch, advice.era);
         }
         match advice.cached {
             Some(Cached::Known(Known::Attr(attr))) => {
@@ -101,7 +101,7 @@ impl Scene {
             }
             Some(Cached::Known(Known::Page(page))) => assert_eq!(page.encode_to_vec(), reply),
             Some(Cached::Slices(slices)) => {
-                // A guess does not know a file's history, and must say so.
+                // A prefetch does not know a file's history, and must say so.
                 let reply = pb::ReadSlicesReply::decode(&reply[..]).expect("decodes");
                 assert_eq!(slices, pb::ReadSlicesReply { appended_since: 0, ..reply });
             }
@@ -115,21 +115,21 @@ impl Scene {
         Message::decode(reply).expect("decodes")
     }
 
-    fn guess(&mut self, query: &pb::Query, guess: pb::GuessQuery, era: Era) {
+    fn prefetch(&mut self, query: &pb::Query, prefetch: pb::PrefetchQuery, era: Era) {
         let log_index = self.index;
-        let mut walk = Walk::new(query, &guess);
+        let mut walk = Walk::new(query, &prefetch);
         while !walk.is_over() {
             self.store.view(|view| walk.step(view, log_index, &mut |_| true)).expect("reads");
         }
         let reply = walk.into_reply().encode_to_vec();
-        self.guesses_count += 1;
-        self.guessed_bytes += reply.len();
-        self.guesses.push((guess, era, Answered { reply: Ok(reply.into()), log_index, lease: 1 }));
+        self.prefetches_count += 1;
+        self.prefetched_bytes += reply.len();
+        self.prefetches.push((prefetch, era, Answered { reply: Ok(reply.into()), log_index, lease: 1 }));
     }
 
     fn wait(&mut self) {
         self.waits += 1;
-        self.guesses.drain(..).for_each(|(ask, era, answered)| self.leases.guessed(&ask, era, Some(&answered)));
+        self.prefetches.drain(..).for_each(|(ask, era, answered)| self.leases.prefetched(&ask, era, Some(&answered)));
     }
 
     fn stat(&mut self, path: &[usize]) -> u64 {
@@ -139,11 +139,11 @@ impl Scene {
 
     /// The requests for a stat of 20 files in each of 10 directories below each of these.
     fn pass(&mut self, tops: std::ops::Range<usize>) -> usize {
-        let before = self.waits + self.guesses_count;
+        let before = self.waits + self.prefetches_count;
         for number in 200 * tops.start..200 * tops.end {
             self.stat(&[number / 200, number / 20 % 10, number % 20]);
         }
-        self.waits + self.guesses_count - before
+        self.waits + self.prefetches_count - before
     }
 
     fn read(&mut self, path: &[usize]) {
@@ -169,9 +169,9 @@ fn a_walk_waits_a_few_times_in_any_order_and_fetches_little_twice() {
             let mut scene = Scene::at(round_trip_us);
             scene.make(ROOT_INO, &[10, 20, 5]).iter().for_each(|file| scene.write(file.ino));
             walk(&mut scene);
-            let Scene { waits, guessed_bytes, .. } = scene;
-            println!("walk {number} at {round_trip_us} us: {waits} waits, {guessed_bytes} bytes");
-            assert!(waits <= waits_max && guessed_bytes < 300_000);
+            let Scene { waits, prefetched_bytes, .. } = scene;
+            println!("walk {number} at {round_trip_us} us: {waits} waits, {prefetched_bytes} bytes");
+            assert!(waits <= waits_max && prefetched_bytes < 300_000);
         }
     }
 }
@@ -181,28 +181,32 @@ fn two_paths_fetch_nothing_and_a_huge_directory_is_left_out() {
     let mut scene = Scene::at(300_000);
     scene.make(ROOT_INO, &[1, 1, DIR_ENTRIES_MAX + 1]);
     (0..2).for_each(|name| _ = scene.stat(&[0, 0, name]));
-    assert_eq!(scene.guessed_bytes, 0);
+    assert_eq!(scene.prefetched_bytes, 0);
     (2..9).for_each(|name| _ = scene.stat(&[0, 0, name]));
-    assert!((1..200).contains(&scene.guessed_bytes), "{}", scene.guessed_bytes);
+    assert!((1..200).contains(&scene.prefetched_bytes), "{}", scene.prefetched_bytes);
 }
 
 #[test]
-fn wrong_guesses_cost_no_more_than_the_waits_were_worth() {
+fn wrong_prefetches_cost_no_more_than_the_waits_were_worth() {
     let mut scene = Scene::at(1_000);
     scene.make(ROOT_INO, &[8, 500]);
     (0..4).for_each(|dir| _ = scene.stat(&[dir, 0]));
-    assert!((1..8 * credit_for(Duration::from_millis(1))).contains(&scene.guessed_bytes), "{}", scene.guessed_bytes);
+    assert!(
+        (1..8 * credit_for(Duration::from_millis(1))).contains(&scene.prefetched_bytes),
+        "{}",
+        scene.prefetched_bytes
+    );
 }
 
 #[test]
-fn guessed_pieces_answer_for_no_other_version_and_not_after_a_lost_object() {
+fn prefetched_pieces_answer_for_no_other_version_and_not_after_a_lost_object() {
     let mut scene = Scene::at(80_000);
     let files = scene.make(ROOT_INO, &[9]);
     files.iter().for_each(|file| scene.write(file.ino));
     scene.leases.forget_content(files[8].ino);
     (0..3).for_each(|name| scene.read(&[name]));
     scene.write(files[7].ino);
-    scene.leases.stop_guessing();
+    scene.leases.stop_prefetching();
     scene.find(ROOT_INO);
     let waits = [6, 7, 8].map(|name| {
         scene.waits = 0;
@@ -213,7 +217,7 @@ fn guessed_pieces_answer_for_no_other_version_and_not_after_a_lost_object() {
 }
 
 #[test]
-fn the_recall_of_one_unused_guess_returns_all_others_and_voids_answers_under_way() {
+fn the_recall_of_one_unused_prefetch_returns_all_others_and_voids_answers_under_way() {
     let mut scene = Scene::at(80_000);
     let files = scene.make(ROOT_INO, &[9, 1]);
     (0..4).for_each(|dir| _ = scene.stat(&[dir, 0]));
@@ -231,13 +235,13 @@ fn the_recall_of_one_unused_guess_returns_all_others_and_voids_answers_under_way
 }
 
 #[test]
-fn a_guess_that_a_recall_has_overtaken_teaches_nothing_old() {
+fn a_prefetch_that_a_recall_has_overtaken_teaches_nothing_old() {
     let mut scene = Scene::at(80_000);
     let files = scene.make(ROOT_INO, &[9, 1]);
     (0..2).for_each(|dir| _ = scene.stat(&[dir, 0]));
     let advice = scene.leases.advise(&Ask::Readdir(pb::ReaddirQuery { ino: ROOT_INO, ..Default::default() }));
     let query = pb::Query { session: scene.session, key: session_key::stored(&UUID, ""), ..Default::default() };
-    scene.guess(&query, advice.guess.expect("is paid for"), advice.era);
+    scene.prefetch(&query, advice.prefetch.expect("is paid for"), advice.era);
     scene.write(files[8].ino);
     scene.wait();
     let is_cached = |at: usize| scene.leases.cached(&Ask::Getattr(pb::GetattrQuery { ino: files[at].ino })).is_some();

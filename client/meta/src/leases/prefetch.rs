@@ -1,5 +1,5 @@
 //! Connects metadata prefetch to the cache: credits each query to the planner, and stores the replies to prefetches. A
-//! prefetched directory obeys the same rules as any other. The wire and the public items call a prefetch a guess.
+//! prefetched directory obeys the same rules as any other. Its label in metrics is `guess`.
 //!
 #![doc = include_str!("prefetch.md")]
 
@@ -10,10 +10,10 @@ use super::{Answered, Dir, Known, Leases, Listed, State};
 use bytes::Bytes;
 use foldhash::HashMap;
 use holdfast_common::lru::Lru;
-use holdfast_proto::guess::{self, DIR_ENTRIES_MAX, ENTRY_BYTES};
 use holdfast_proto::lease::scope;
 use holdfast_proto::name::cookie;
 use holdfast_proto::pb::{self, query::Ask};
+use holdfast_proto::prefetch::{self, DIR_ENTRIES_MAX, ENTRY_BYTES};
 use holdfast_proto::xattr::ACL_ACCESS;
 use prost::Message;
 use std::collections::BTreeSet;
@@ -47,8 +47,8 @@ pub enum Cached {
 pub struct Advice {
     /// None: ask the cluster.
     pub cached: Option<Cached>,
-    /// A prefetch to send. Give its outcome to `Leases::guessed`.
-    pub guess: Option<pb::GuessQuery>,
+    /// A prefetch to send. Give its outcome to `Leases::prefetched`.
+    pub prefetch: Option<pb::PrefetchQuery>,
     /// Pass it back with the replies to the query and to the prefetch.
     pub era: Era,
     /// Request a renewal of the leases.
@@ -74,7 +74,7 @@ impl Leases {
         {
             state.budget.missed(demand.dir);
         }
-        let guess = state.plan_prefetch(ask, cached.as_ref());
+        let prefetch = state.plan_prefetch(ask, cached.as_ref());
         let cached = cached.filter(|_| state.may_answer());
         let renews = cached.is_some() && state.validity.starts_renewal(now);
         let needs_task = state.validity.needs_background_renewal(Duration::ZERO);
@@ -82,7 +82,7 @@ impl Leases {
         if needs_task {
             state.last_query_at = Some(now);
         }
-        Advice { cached, guess, era: state.returns.era, renews, keeps_promise }
+        Advice { cached, prefetch, era: state.returns.era, renews, keeps_promise }
     }
 
     /// Looks a query up again after `advise`, without crediting it twice.
@@ -103,7 +103,7 @@ impl Leases {
         self.lock().validity.grace = grace;
     }
 
-    pub(crate) fn stop_guessing(&self) {
+    pub(crate) fn stop_prefetching(&self) {
         self.lock().prefetches = false;
     }
 
@@ -113,14 +113,14 @@ impl Leases {
     }
 
     /// Stores the reply to a prefetch, and unlocks the cache between its pages. None: the prefetch has failed.
-    pub fn guessed(&self, ask: &pb::GuessQuery, era: Era, answered: Option<&Answered>) {
-        let reply = answered.and_then(|answered| pb::GuessReply::decode(answered.reply.clone().ok()?).ok());
-        let pb::GuessReply { pages, mut left_out, .. } = reply.unwrap_or_default();
+    pub fn prefetched(&self, ask: &pb::PrefetchQuery, era: Era, answered: Option<&Answered>) {
+        let reply = answered.and_then(|answered| pb::PrefetchReply::decode(answered.reply.clone().ok()?).ok());
+        let pb::PrefetchReply { pages, mut left_out, .. } = reply.unwrap_or_default();
         if pages.is_empty() {
             left_out.extend(ask.starts.iter().map(|start| start.ino));
         }
         let lease = answered.map_or(0, |answered| answered.lease);
-        for page in pages.into_iter().filter_map(|page| pb::GuessedPage::decode(page).ok()) {
+        for page in pages.into_iter().filter_map(|page| pb::PrefetchedPage::decode(page).ok()) {
             let mut state = self.lock();
             let is_valid = state.is_valid(lease, era);
             state.receive_prefetched(page, PrefetchKind::of(ask), is_valid);
@@ -160,7 +160,7 @@ impl State {
     }
 
     /// Credits a miss, or a hit on prefetched data. Returns the prefetch to send now.
-    fn plan_prefetch(&mut self, ask: &Ask, cached: Option<&Cached>) -> Option<pb::GuessQuery> {
+    fn plan_prefetch(&mut self, ask: &Ask, cached: Option<&Cached>) -> Option<pb::PrefetchQuery> {
         let demand = self.demand(ask).filter(|_| self.prefetches && self.validity.outlasts_round_trip())?;
         let mut bytes = credit_for(self.validity.round_trip);
         if let Some(cached) = cached {
@@ -175,11 +175,11 @@ impl State {
         let room = self.prefetch_budget_max();
         let tree = CachedTree { dirs: &self.dirs, ghosts: &self.budget.ghosts, now: self.now };
         let ask = self.planner.add_credit(&tree, demand, bytes, room, self.now)?;
-        Some(pb::GuessQuery { unwanted: self.returns.unwanted(), ..ask })
+        Some(pb::PrefetchQuery { unwanted: self.returns.unwanted(), ..ask })
     }
 
     /// Caches a prefetched page if possible. Leases that came with it and were not cached are queued for their return.
-    fn receive_prefetched(&mut self, page: pb::GuessedPage, kind: PrefetchKind, is_valid: bool) {
+    fn receive_prefetched(&mut self, page: pb::PrefetchedPage, kind: PrefetchKind, is_valid: bool) {
         let attrs = page.listing.iter().flat_map(|listing| &listing.entries).flat_map(|entry| &entry.attr);
         let leased = attrs.chain(&page.dir).map(scope);
         let unused: BTreeSet<u64> = leased.filter(|ino| self.dirs.get(ino).is_none_or(Dir::is_unused)).collect();
@@ -197,8 +197,8 @@ impl State {
         }
     }
 
-    fn cache_prefetched(&mut self, page: pb::GuessedPage, kind: PrefetchKind) {
-        let cost = guess::cost(&page);
+    fn cache_prefetched(&mut self, page: pb::PrefetchedPage, kind: PrefetchKind) {
+        let cost = prefetch::cost(&page);
         let after = page.after;
         let index = page.log_index;
         let (Some(attr), Some(listing)) = (page.dir, page.listing) else { return };
@@ -259,5 +259,5 @@ impl Tree for CachedTree<'_> {
 }
 
 #[cfg(test)]
-#[path = "guesses_test.rs"]
+#[path = "prefetch_test.rs"]
 mod tests;

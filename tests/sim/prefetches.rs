@@ -7,7 +7,7 @@ use crate::history::Answer;
 use crate::line::Line;
 use crate::planted::Planted;
 use crate::tally;
-use holdfast_meta::leases::guesses::Cached;
+use holdfast_meta::leases::prefetch::Cached;
 use holdfast_meta::leases::returns::Era;
 use holdfast_meta::leases::{Known, Leases};
 use holdfast_meta::outcome::Answered;
@@ -60,7 +60,7 @@ async fn change(client: &mut Client, op: impl Op) -> Option<pb::Attr> {
 /// Ends early if a quota refuses something.
 async fn write(client: &mut Client, tree: &Tree) -> Option<()> {
     let mkdir = |parent, name: String| pb::MkdirOp { parent, name: name.into(), mode: 0o755, umask: 0 };
-    let (top, mut files) = (change(client, mkdir(ROOT_INO, "guessed".into())).await?.ino, Vec::new());
+    let (top, mut files) = (change(client, mkdir(ROOT_INO, "prefetched".into())).await?.ino, Vec::new());
     for number in 0..DIRS {
         let parent = change(client, mkdir(top, number.to_string())).await?.ino;
         let file = change(client, pb::CreateOp { parent, name: "f".into(), ..Default::default() }).await?;
@@ -141,7 +141,7 @@ impl Reader<'_> {
     fn lookup(&mut self, parent: u64, name: String) -> Option<pb::Attr> {
         let ask = Ask::Lookup(pb::LookupQuery { parent, name: name.into() });
         let advice = self.leases.advise(&ask);
-        for ask in advice.cached.is_none().then_some(ask).into_iter().chain(advice.guess.map(Ask::Guess)) {
+        for ask in advice.cached.is_none().then_some(ask).into_iter().chain(advice.prefetch.map(Ask::Prefetch)) {
             self.requests += 1;
             self.asked.insert(self.requests, (ask.clone(), advice.era));
             let query = pb::Query { session: self.client.session, ask: Some(ask), ..Default::default() };
@@ -154,7 +154,7 @@ impl Reader<'_> {
     fn send(&mut self) -> Option<()> {
         let mut frame = pb::ClientFrame { moment_us: self.leases.moment_us(), ..std::mem::take(&mut self.next) };
         for dir in self.leases.take_returned() {
-            self.client.crowd.tally.count(tally::GUESS_RETURNED);
+            self.client.crowd.tally.count(tally::PREFETCH_RETURNED);
             frame.hello.get_or_insert_default().returned.push(dir);
         }
         self.line.frames.send(frame).ok()
@@ -177,9 +177,9 @@ impl Reader<'_> {
             let response::Result::Reply(reply) = result? else { return None };
             let answered = Answered { reply: Ok(reply.clone()), log_index, lease: self.leases.lease(lease) };
             match self.asked.remove(&id)? {
-                (Ask::Guess(ask), era) => {
-                    self.leases.guessed(&ask, era, Some(&answered));
-                    self.count(pb::GuessReply::decode(reply).expect("decodes"));
+                (Ask::Prefetch(ask), era) => {
+                    self.leases.prefetched(&ask, era, Some(&answered));
+                    self.count(pb::PrefetchReply::decode(reply).expect("decodes"));
                 }
                 (ask, era) => self.leases.learn_in(era, &ask, &answered),
             }
@@ -187,10 +187,10 @@ impl Reader<'_> {
         Some(())
     }
 
-    fn count(&mut self, reply: pb::GuessReply) {
-        for dir in reply.pages.into_iter().filter_map(|page| pb::GuessedPage::decode(page).ok()?.dir) {
-            self.client.crowd.tally.count(tally::GUESSED);
-            if self.client.crowd.planted == Planted::KeptGuess {
+    fn count(&mut self, reply: pb::PrefetchReply) {
+        for dir in reply.pages.into_iter().filter_map(|page| pb::PrefetchedPage::decode(page).ok()?.dir) {
+            self.client.crowd.tally.count(tally::PREFETCHED);
+            if self.client.crowd.planted == Planted::KeptPrefetch {
                 self.next.hello.get_or_insert_default().returned.push(dir.ino);
             }
         }

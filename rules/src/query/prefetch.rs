@@ -1,5 +1,5 @@
-//! Guess: walks directories that a client may need next. Each step reads one small page from the state of its own
-//! moment, so a guess never keeps commits waiting. It shows only what the session may see, and what a lease covers.
+//! Prefetch: walks directories that a client may need next. Each step reads one small page from the state of its own
+//! moment, so a prefetch never keeps commits waiting. It shows only what the session may see, and what a lease covers.
 
 use super::leased::Covered;
 use super::{View, read_slices, readdir, readlink};
@@ -10,10 +10,10 @@ use crate::apply::tree::trash;
 use crate::apply::writeback::owner;
 use crate::store::totals_record::totals;
 use crate::store::{KvRead, StoreError, keys, read};
-use holdfast_proto::guess::{self, BUDGET_MAX, DIR_ENTRIES_MAX, ENTRY_BYTES};
 use holdfast_proto::interest::Interest;
 use holdfast_proto::lease::{XATTR_BYTES_MAX, is_link_group};
 use holdfast_proto::pb::{self, FileKind};
+use holdfast_proto::prefetch::{self, BUDGET_MAX, DIR_ENTRIES_MAX, ENTRY_BYTES};
 use holdfast_proto::xattr::{ACL_ACCESS, mark};
 use holdfast_proto::{FsErrno, limits};
 use prost::Message;
@@ -25,25 +25,25 @@ const PAGE_BYTES: usize = 8 << 10;
 const CONTENT_BYTES_MAX: usize = 256 << 10;
 const REPLY_BYTES_MAX: usize = limits::FRAME_BYTES_MAX / 4;
 
-/// One guess under way.
+/// One prefetch under way.
 pub struct Walk {
     /// Its id and key.
     session: (u64, u64),
     is_of_token: bool,
-    starts: VecDeque<pb::GuessStart>,
+    starts: VecDeque<pb::PrefetchStart>,
     /// What is left below the current start.
-    queue: VecDeque<pb::GuessStart>,
+    queue: VecDeque<pb::PrefetchStart>,
     seen: BTreeSet<u64>,
     unwanted: BTreeSet<u64>,
     with_pieces: bool,
     budget: usize,
-    reply: pb::GuessReply,
+    reply: pb::PrefetchReply,
     reply_bytes: usize,
     shown: Interest,
 }
 
 impl Walk {
-    pub fn new(query: &pb::Query, ask: &pb::GuessQuery) -> Walk {
+    pub fn new(query: &pb::Query, ask: &pb::PrefetchQuery) -> Walk {
         Walk {
             session: (query.session, query.key),
             is_of_token: holdfast_daemon::credentials::token::id_in(&query.identity).is_some(),
@@ -53,7 +53,7 @@ impl Walk {
             unwanted: ask.unwanted.iter().copied().collect(),
             with_pieces: ask.with_pieces,
             budget: BUDGET_MAX.min(ask.budget as usize),
-            reply: pb::GuessReply::default(),
+            reply: pb::PrefetchReply::default(),
             reply_bytes: 0,
             shown: Interest::default(),
         }
@@ -76,7 +76,7 @@ impl Walk {
     ) -> Result<Vec<(u64, u64)>, StoreError> {
         let Some(at) = self.queue.pop_front().or_else(|| self.starts.pop_front()) else { return Ok(Vec::new()) };
         match self.page(kv, at, lease) {
-            Ok(page) => Ok(self.add(at.ino, &pb::GuessedPage { log_index, ..page })),
+            Ok(page) => Ok(self.add(at.ino, &pb::PrefetchedPage { log_index, ..page })),
             Err(Stop::Store(error)) if !matches!(error, StoreError::Damaged { .. }) => Err(error),
             // Damage that no program has asked for must not stop one node after the other.
             Err(_) => {
@@ -87,16 +87,16 @@ impl Walk {
         }
     }
 
-    pub fn into_reply(self) -> pb::GuessReply {
-        pb::GuessReply { shown: Some(self.shown.to_wire()), ..self.reply }
+    pub fn into_reply(self) -> pb::PrefetchReply {
+        pb::PrefetchReply { shown: Some(self.shown.to_wire()), ..self.reply }
     }
 
     fn page(
         &self,
         kv: &dyn KvRead,
-        pb::GuessStart { ino, after }: pb::GuessStart,
+        pb::PrefetchStart { ino, after }: pb::PrefetchStart,
         lease: &mut dyn FnMut(Covered) -> bool,
-    ) -> Ruling<pb::GuessedPage> {
+    ) -> Ruling<pb::PrefetchedPage> {
         let (id, key) = self.session;
         let session = read::session(kv, id)?.filter(|session| session.key == key).ok_or(FsErrno::Access)?;
         let token_session = self.is_of_token.then_some(id);
@@ -126,11 +126,11 @@ impl Walk {
         }
         let dir = dir.to_attr();
         let acls = acls(&view, listing.entries.iter().flat_map(|entry| &entry.attr).chain([&dir]))?;
-        Ok(pb::GuessedPage { dir: Some(dir), after, log_index: 0, listing: Some(listing), contents, acls })
+        Ok(pb::PrefetchedPage { dir: Some(dir), after, log_index: 0, listing: Some(listing), contents, acls })
     }
 
     /// Ends the listing early after much inline data.
-    fn contents(&self, view: &View<'_>, listing: &mut pb::ReaddirReply) -> Ruling<Vec<pb::GuessedContent>> {
+    fn contents(&self, view: &View<'_>, listing: &mut pb::ReaddirReply) -> Ruling<Vec<pb::PrefetchedContent>> {
         let (mut contents, mut bytes, mut count) = (Vec::new(), 0, 0);
         let block_bytes = read::usage(view.kv, view.volume)?.block_bytes;
         for group in listing.entries.chunk_by(|one, next| one.cookie == next.cookie) {
@@ -140,7 +140,7 @@ impl Walk {
             count += group.len();
             for attr in group.iter().filter_map(|entry| entry.attr) {
                 let pb::Attr { ino, data_version, size, .. } = attr;
-                let mut content = pb::GuessedContent { ino, data_version, ..Default::default() };
+                let mut content = pb::PrefetchedContent { ino, data_version, ..Default::default() };
                 match attr.kind() {
                     FileKind::Symlink => content.target = readlink::answer(view, &pb::ReadlinkQuery { ino })?.target,
                     FileKind::Regular if self.with_pieces && size > 0 => {
@@ -158,17 +158,17 @@ impl Walk {
         Ok(contents)
     }
 
-    fn add(&mut self, ino: u64, page: &pb::GuessedPage) -> Vec<(u64, u64)> {
+    fn add(&mut self, ino: u64, page: &pb::PrefetchedPage) -> Vec<(u64, u64)> {
         let Some(pb::ReaddirReply { entries, end }) = &page.listing else { return Vec::new() };
         if let Some(last) = entries.last().filter(|_| !end) {
-            self.queue.push_front(pb::GuessStart { ino, after: last.cookie });
+            self.queue.push_front(pb::PrefetchStart { ino, after: last.cookie });
         }
         let below =
-            entries.iter().filter(|entry| entry.kind() == FileKind::Directory && guess::is_entered(&entry.name));
+            entries.iter().filter(|entry| entry.kind() == FileKind::Directory && prefetch::is_entered(&entry.name));
         let new = below.filter(|entry| self.seen.insert(entry.ino));
-        self.queue.extend(new.map(|entry| pb::GuessStart { ino: entry.ino, after: 0 }));
+        self.queue.extend(new.map(|entry| pb::PrefetchStart { ino: entry.ino, after: 0 }));
         let encoded = page.encode_to_vec();
-        self.budget = self.budget.saturating_sub(guess::cost(page));
+        self.budget = self.budget.saturating_sub(prefetch::cost(page));
         self.reply_bytes += encoded.len();
         self.reply.pages.push(encoded.into());
         let ranges: Vec<_> = entries.iter().map(|entry| entry.ino).chain([ino]).map(|ino| (ino, ino)).collect();
@@ -178,14 +178,14 @@ impl Walk {
 }
 
 /// The access ACLs of these inodes. The files of a directory usually have the same one.
-fn acls<'a>(view: &View<'_>, attrs: impl Iterator<Item = &'a pb::Attr>) -> Ruling<Vec<pb::GuessedAcl>> {
-    let mut acls: Vec<pb::GuessedAcl> = Vec::new();
+fn acls<'a>(view: &View<'_>, attrs: impl Iterator<Item = &'a pb::Attr>) -> Ruling<Vec<pb::PrefetchedAcl>> {
+    let mut acls: Vec<pb::PrefetchedAcl> = Vec::new();
     for attr in attrs.filter(|attr| attr.xattrs & mark::ACL_ACCESS != 0) {
         let stored = xattr::get(view.kv, view.volume, attr.ino, ACL_ACCESS)?;
         let Some(value) = stored.map(|acl| acl.0).filter(|value| value.len() <= XATTR_BYTES_MAX) else { continue };
         match acls.iter_mut().find(|acl| acl.value == value) {
             Some(acl) => acl.inos.push(attr.ino),
-            None => acls.push(pb::GuessedAcl { value, inos: vec![attr.ino] }),
+            None => acls.push(pb::PrefetchedAcl { value, inos: vec![attr.ino] }),
         }
     }
     Ok(acls)
@@ -208,16 +208,16 @@ mod tests {
     }
 
     /// The directories whose leases would have to cover the reply. Just those must have been leased.
-    fn guessed(fs: &TestFs, starts: &[u64], unwanted: u64, busy: u64) -> Vec<u64> {
-        let starts = starts.iter().map(|ino| pb::GuessStart { ino: *ino, after: 0 }).collect();
-        let ask = pb::GuessQuery { starts, unwanted: vec![unwanted], budget: u32::MAX, ..Default::default() };
+    fn prefetched(fs: &TestFs, starts: &[u64], unwanted: u64, busy: u64) -> Vec<u64> {
+        let starts = starts.iter().map(|ino| pb::PrefetchStart { ino: *ino, after: 0 }).collect();
+        let ask = pb::PrefetchQuery { starts, unwanted: vec![unwanted], budget: u32::MAX, ..Default::default() };
         let mut walk = Walk::new(&pb::Query { session: fs.session(), key: fs.key(), ..Default::default() }, &ask);
         let (mut leased, mut covered) = (BTreeSet::new(), BTreeSet::new());
         let mut lease = |inode: Covered| (inode.scope != busy).then(|| leased.insert(inode.scope)).is_some();
         while !walk.is_over() {
             fs.store().view(|view| walk.step(view, 1, &mut lease)).expect("reads");
         }
-        for page in walk.reply.pages.iter().map(|page| pb::GuessedPage::decode(&page[..]).expect("decodes")) {
+        for page in walk.reply.pages.iter().map(|page| pb::PrefetchedPage::decode(&page[..]).expect("decodes")) {
             let entries = page.listing.expect("is there").entries;
             assert!(entries.iter().all(|entry| walk.shown.covers((entry.ino, entry.ino))));
             covered.extend(entries.iter().flat_map(|entry| &entry.attr).chain(&page.dir).map(scope));
@@ -232,7 +232,7 @@ mod tests {
         let shared = fs.create("shared", 0o666).expect("creates").ino;
         fs.link(shared, quiet, "shared").expect("links");
         fs.mutate(pb::OwnOp { ino: owned }).expect("owns");
-        assert_eq!(guessed(&fs, &[ROOT_INO], unwanted, busy), [ROOT_INO, quiet, link_group(shared)]);
+        assert_eq!(prefetched(&fs, &[ROOT_INO], unwanted, busy), [ROOT_INO, quiet, link_group(shared)]);
     }
 
     #[test]
@@ -240,8 +240,8 @@ mod tests {
         let (mut fs, [damaged, sound, ..]) = tree();
         let file = fs.lookup(damaged, "f").expect("finds").ino;
         fs.edit_inode(file, |inode| inode.kind = FileKind::Symlink);
-        let starts = [damaged, sound].map(|ino| pb::GuessStart { ino, after: 0 }).into();
-        let ask = pb::GuessQuery { starts, budget: u32::MAX, ..Default::default() };
+        let starts = [damaged, sound].map(|ino| pb::PrefetchStart { ino, after: 0 }).into();
+        let ask = pb::PrefetchQuery { starts, budget: u32::MAX, ..Default::default() };
         let mut walk = Walk::new(&pb::Query { session: fs.session(), key: fs.key(), ..Default::default() }, &ask);
         while !walk.is_over() {
             fs.store().view(|view| walk.step(view, 1, &mut |_| true)).expect("the node goes on");
@@ -251,15 +251,15 @@ mod tests {
     }
 
     #[test]
-    fn a_guess_stays_within_the_grant() {
+    fn a_prefetch_stays_within_the_grant() {
         let (mut fs, [inside, outside, ..]) = tree();
         let grant = Some(pb::Grant { client: "ci".into(), path: "/0".into(), ..Default::default() });
         fs.send(0, 0, pb::GrantAccessOp { grant }.into_wire());
         fs.send(0, 0, pb::EnforceAccessOp { enforced: true }.into_wire());
         fs.expire_session();
-        assert_eq!(guessed(&fs, &[inside], 0, 0), [0; 0]);
+        assert_eq!(prefetched(&fs, &[inside], 0, 0), [0; 0]);
         fs.become_identity("client/ci");
         fs.open_session();
-        assert_eq!(guessed(&fs, &[ROOT_INO, outside, inside], 0, 0), [inside]);
+        assert_eq!(prefetched(&fs, &[ROOT_INO, outside, inside], 0, 0), [inside]);
     }
 }

@@ -37,7 +37,7 @@ pub struct RuleFolders {
 }
 
 #[derive(Debug, Default)]
-pub struct Habits {
+pub struct BucketWarnings {
     keeps_versions: AtomicBool,
     keeps_deleted: AtomicBool,
     deletes_by_age: AtomicBool,
@@ -63,7 +63,7 @@ fn expires(headers: &HeaderMap) -> bool {
     EXPIRATIONS.iter().any(|name| headers.contains_key(*name))
 }
 
-impl Habits {
+impl BucketWarnings {
     pub fn expect_volume(&self, folder: &Path, blocks: &Path) {
         self.folder.get_or_init(|| format!("/{folder}"));
         self.blocks.get_or_init(|| format!("/{blocks}/"));
@@ -202,9 +202,9 @@ mod tests {
         let told = |method: &str, pairs: &[(&'static str, &'static str)]| {
             let pairs =
                 pairs.iter().map(|(name, value)| (name.parse().expect("name"), HeaderValue::from_static(value)));
-            let habits = Habits::default();
-            habits.notice(method, &pairs.collect());
-            habits.warnings().concat()
+            let bucket_warnings = BucketWarnings::default();
+            bucket_warnings.notice(method, &pairs.collect());
+            bucket_warnings.warnings().concat()
         };
         assert_eq!(told("PUT", &[("etag", "1"), ("x-amz-version-id", "1")]), "");
         assert_eq!(told("DELETE", &[("x-amz-delete-marker", "true"), ("x-amz-version-id", "null")]), "");
@@ -212,7 +212,7 @@ mod tests {
         assert!(told("PUT", &[("x-ms-version-id", "2026-12-23")]).contains("old versions"));
         assert!(told("PUT", &[("x-amz-expiration", "rule-id=\"1\"")]).contains("lifecycle"));
         assert!(told("GET", &[("x-goog-expiration", "Fri, 01 Jan 2100 00:00:00 GMT")]).contains("lifecycle"));
-        let azure = Habits::default();
+        let azure = BucketWarnings::default();
         azure.notice_batch(b"HTTP/1.1 202 Accepted\r\nx-ms-delete-type-permanent: true\r\n");
         assert!(azure.warnings().is_empty());
         azure.notice_batch(b"HTTP/1.1 202 Accepted\r\nx-ms-delete-type-permanent: false\r\n");

@@ -16,10 +16,10 @@ const GAP_MAX: Duration = Duration::from_secs(5);
 /// A directory that others have asked for is not wanted for so long. Each time the pause doubles.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// Records that a change pays for, if it is done ahead.
-const RECORDS_SAVED: usize = 128;
-/// The same if the cluster does it.
-const RECORDS_SPARED: usize = 8;
+/// Each change that this mount does ahead in a directory allows a later load of so many of its records.
+const LOAD_CREDIT_PER_OWN_CHANGE: usize = 128;
+/// Each change that the cluster does in a directory allows a later load of so many of its records.
+const LOAD_CREDIT_PER_CLUSTER_CHANGE: usize = 8;
 const DIRS_MAX: usize = 16_384;
 
 #[derive(Clone, Copy, Debug)]
@@ -34,11 +34,11 @@ struct Dir {
 }
 
 #[derive(Debug, Default)]
-pub struct Worth {
+pub struct OwnershipPolicy {
     dirs: Lru<u64, Dir, DIRS_MAX>,
 }
 
-impl Worth {
+impl OwnershipPolicy {
     fn dir(&mut self, dir: u64, now: Instant) -> &mut Dir {
         let new = Dir { is_new: false, changes: 0, changed: now, pause: Duration::ZERO, paused_until: now, debt: 0 };
         self.dirs.get_or(dir, || new)
@@ -57,7 +57,7 @@ impl Worth {
     /// This mount has changed the directory ahead of the cluster.
     pub fn saved(&mut self, dir: u64) {
         if let Some(dir) = self.dirs.get(&dir) {
-            dir.debt = dir.debt.saturating_sub(RECORDS_SAVED);
+            dir.debt = dir.debt.saturating_sub(LOAD_CREDIT_PER_OWN_CHANGE);
         }
     }
 
@@ -68,7 +68,7 @@ impl Worth {
             dir.changes = 0;
         }
         (dir.changes, dir.changed) = (dir.changes + 1, now);
-        dir.debt = dir.debt.saturating_sub(RECORDS_SPARED);
+        dir.debt = dir.debt.saturating_sub(LOAD_CREDIT_PER_CLUSTER_CHANGE);
         let enough = if ino == ROOT_INO { ROOT_CHANGES_MIN } else { CHANGES_MIN };
         now >= dir.paused_until && dir.debt == 0 && (dir.is_new || dir.changes >= enough)
     }
@@ -88,34 +88,34 @@ mod tests {
 
     #[test]
     fn a_new_directory_is_wanted_at_once_and_another_after_some_changes() {
-        let (mut worth, now) = (Worth::default(), Instant::now());
-        worth.made(7, now);
-        assert!(worth.wants(7, now));
-        assert_eq!([(); 3].map(|()| worth.wants(8, now)), [false, false, true]);
-        assert!((0..3).all(|n| !worth.wants(9, now + n * 2 * GAP_MAX)));
+        let (mut policy, now) = (OwnershipPolicy::default(), Instant::now());
+        policy.made(7, now);
+        assert!(policy.wants(7, now));
+        assert_eq!([(); 3].map(|()| policy.wants(8, now)), [false, false, true]);
+        assert!((0..3).all(|n| !policy.wants(9, now + n * 2 * GAP_MAX)));
     }
 
     #[test]
     fn a_directory_is_loaded_again_when_changes_have_paid_for_its_last_load() {
-        let (mut worth, now) = (Worth::default(), Instant::now());
-        worth.made(7, now);
-        worth.loaded(7, RECORDS_SAVED, now);
-        worth.saved(7);
-        assert!(worth.wants(7, now));
-        for records in [RECORDS_SPARED, 8_000] {
-            worth.loaded(7, records, now);
-            let changes = (1..).find(|_| worth.wants(7, now));
-            assert_eq!(changes, Some(records / RECORDS_SPARED));
+        let (mut policy, now) = (OwnershipPolicy::default(), Instant::now());
+        policy.made(7, now);
+        policy.loaded(7, LOAD_CREDIT_PER_OWN_CHANGE, now);
+        policy.saved(7);
+        assert!(policy.wants(7, now));
+        for records in [LOAD_CREDIT_PER_CLUSTER_CHANGE, 8_000] {
+            policy.loaded(7, records, now);
+            let changes = (1..).find(|_| policy.wants(7, now));
+            assert_eq!(changes, Some(records / LOAD_CREDIT_PER_CLUSTER_CHANGE));
         }
     }
 
     #[test]
     fn what_others_want_again_and_again_is_left_alone_longer_and_longer() {
-        let (mut worth, mut now, mut pauses) = (Worth::default(), Instant::now(), Vec::new());
+        let (mut policy, mut now, mut pauses) = (OwnershipPolicy::default(), Instant::now(), Vec::new());
         for _ in 0..9 {
-            worth.pause(7, now);
+            policy.pause(7, now);
             let began = now;
-            while !worth.wants(7, now) {
+            while !policy.wants(7, now) {
                 now += PAUSE_MIN / 5;
             }
             pauses.push(now - began);

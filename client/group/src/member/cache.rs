@@ -1,5 +1,6 @@
-//! Shelf: the blocks of a member, in memory and on its disks, in the form of the disks. What it lacks it fetches from
-//! the store, once for all who ask. All its bytes in memory have a share of one budget, until the last user drops them.
+//! MemberCache: the blocks of a member, in memory and on its disks, in the form of the disks. What it lacks it fetches
+//! from the store, once for all who ask. All its bytes in memory have a share of one budget, until the last user drops
+//! them.
 
 use crate::wire::Status;
 use bytes::Bytes;
@@ -57,7 +58,7 @@ struct Fetching {
     alive_at: Instant,
 }
 
-pub struct Shelf {
+pub struct MemberCache {
     /// Without caches.
     store: BlockStore,
     disk: Arc<DiskCache>,
@@ -69,9 +70,9 @@ pub struct Shelf {
     counts: Mutex<pb::GroupCounts>,
 }
 
-impl Shelf {
-    pub fn new(store: BlockStore, disk: Arc<DiskCache>) -> Arc<Shelf> {
-        Arc::new(Shelf {
+impl MemberCache {
+    pub fn new(store: BlockStore, disk: Arc<DiskCache>) -> Arc<MemberCache> {
+        Arc::new(MemberCache {
             store: BlockStore { disk_cache: None, ..store },
             disk,
             recent: MemCache::new(memory::fitted(RECENT_BYTES) as u64),
