@@ -235,8 +235,9 @@ fn each_planted_bug_is_found() {
         (Bug::LateReleaseUnlocks, &["two holders", "too short"]),
         (Bug::InheritedRange, &["a hang"]),
         (Bug::HollowSync, &["not durable"]),
-        (Bug::SwappedSteps, &["a step has another result", "old bytes"]),
-        (Bug::EarlyReturn, &["a step has another result", "old bytes", "too short", "too long"]),
+        // The cluster panics at a step with another result, so its owner never gets an answer.
+        (Bug::SwappedSteps, &["a hang"]),
+        (Bug::EarlyReturn, &["a hang"]),
     ] {
         assert_found("no_seed_reads_wrong_bytes", bug, symptoms);
     }

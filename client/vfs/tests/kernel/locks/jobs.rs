@@ -162,25 +162,17 @@ impl<'a> World<'a> {
         }
         dice::trace(format_args!("job {} begins on machine {place}", job.number));
         let standing = parent.machine.standing();
-        let before = self.check(&parent).await;
-        if self.lock.is_some() {
-            dice::sleep(pick(&[0, 4_000])).await;
-            let is_same = before == self.check(&parent).await;
-            assert!(is_same || job.machine.may_have_lost_since(standing), "a change under the lock of {}", job.number);
-        }
-
-        job.machine.client().earn_directory().await;
-        // The data of a job that has failed may still arrive, and unsent steps may still be lost.
-        let is_settled =
-            |last: Work<'_>| matches!(last.durability, Durability::Synced) || !last.machine.client().has_writeback();
-        let is_certain = self.expected.take().is_some_and(is_settled);
-        let old = before.ok().filter(|_| is_certain);
+        let old = self.begin_turn(&parent, job.number).await;
         if one_in(2) {
             job.kill_at(Instant::now() + Duration::from_millis(below(pick(&[40, 400, 5_000])) as u64));
         }
         let mut open = Vec::from_iter(lock_file);
         let worked = self.work(&job, &mut open, old).await;
         dice::trace(format_args!("job {} ends: {:?}", job.number, worked.as_ref().err()));
+        // An outage at this moment shows what the job has left unsent.
+        if job.machine.client().has_writeback() && one_in(3) {
+            cut_off(&job);
+        }
         let may_fail = job.is_killed() || self.lock.is_none() || job.machine.has_lost_steps();
         assert!(worked.is_ok() || may_fail, "job {} fails: {:?}", job.number, worked.err());
         self.expected.replace(worked.ok().map(|(text, durability)| Work {
@@ -218,6 +210,22 @@ impl<'a> World<'a> {
             parent.close(file).await.expect("closes the lock file");
             self.release(&parent, file);
         }
+    }
+
+    /// The parent checks the work of the last job. Returns the report, if nothing can change it any more.
+    async fn begin_turn(&self, parent: &Process<'a>, job: u32) -> Option<Report> {
+        let standing = parent.machine.standing();
+        let before = self.check(parent).await;
+        if self.lock.is_some() {
+            dice::sleep(pick(&[0, 4_000])).await;
+            let is_same = before == self.check(parent).await;
+            assert!(is_same || parent.machine.may_have_lost_since(standing), "a change under the lock of {job}");
+        }
+        parent.machine.client().earn_directory().await;
+        // The data of a job that has failed may still arrive, and unsent steps may still be lost.
+        let last = self.expected.take()?;
+        let is_settled = matches!(last.durability, Durability::Synced) || !last.machine.client().has_writeback();
+        before.ok().filter(|_| is_settled)
     }
 
     /// Closes the descriptors of a process. Its parent keeps that of the lock file.
@@ -311,11 +319,15 @@ impl<'a> World<'a> {
 /// Few outages at random times begin just before a mutation of a job that is about to be killed.
 fn maybe_cut_off(job: &Process<'_>) {
     if job.killed_at.is_some() && one_in(6) {
-        dice::trace(format_args!("the machine of job {} is cut off from the cluster", job.number));
-        job.machine.had_outage.set(true);
-        job.machine.was_cut_off.set(true);
-        job.machine.link().cut_for(Duration::from_secs(10));
+        cut_off(job);
     }
+}
+
+fn cut_off(job: &Process<'_>) {
+    dice::trace(format_args!("the machine of job {} is cut off from the cluster", job.number));
+    job.machine.had_outage.set(true);
+    job.machine.was_cut_off.set(true);
+    job.machine.link().cut_for(Duration::from_secs(10));
 }
 
 fn is_missing(error: &ClientError) -> bool {

@@ -129,7 +129,7 @@ async fn compare(judge: &Arc<Session>, ino: Ino, programs: &[Program<'_>]) {
     }
     for program in programs {
         let Program { machine, owner, .. } = *program;
-        let is_fenced = program.change().await.inspect_err(|error| assert_eq!(*error, EIO)).is_err();
+        let is_fenced = program.change(false).await.inspect_err(|error| assert_eq!(*error, EIO)).is_err();
         let has_holder = programs.iter().any(|other| std::ptr::eq(other.machine, machine) && other.holds_any());
         assert!(!is_fenced || (has_holder && machine.had_fault.get()), "a needless fence: {owner}");
         let locks = judge.locks(ino);

@@ -82,7 +82,7 @@ impl Program<'_> {
             0..5 => self.lock(fh, range, pick(&[Mode::Shared, Mode::Exclusive]), all).await,
             5..7 => self.unlock(fh, range).await,
             7 => self.close(fh).await,
-            _ => drop(self.change().await),
+            _ => drop(self.change(true).await),
         }
     }
 
@@ -180,7 +180,8 @@ impl Program<'_> {
     }
 
     /// Changes the directory, and syncs the locked file. With `--writeback` it may sync something else, or nothing.
-    pub async fn change(&self) -> Result<(), ClientError> {
+    /// `disturbs`: the session may end between the change and the sync.
+    pub async fn change(&self, disturbs: bool) -> Result<(), ClientError> {
         let (machine, has_writeback) = (self.machine, self.machine.client().has_writeback());
         let sync = if has_writeback {
             pick(&[Synced::File, Synced::Dir, Synced::Mount, Synced::Nothing])
@@ -188,7 +189,7 @@ impl Program<'_> {
             Synced::File
         };
         if sync == Synced::Dir {
-            return self.change_and_sync_dir().await;
+            return self.change_and_sync_dir(disturbs).await;
         }
         let standing = machine.standing();
         let seconds = self.touch_dir().await?;
@@ -206,7 +207,7 @@ impl Program<'_> {
     }
 
     /// Fails only if the change does. The sync may also report the loss of an earlier change.
-    async fn change_and_sync_dir(&self) -> Result<(), ClientError> {
+    async fn change_and_sync_dir(&self, disturbs: bool) -> Result<(), ClientError> {
         let (machine, access) = (self.machine, Access::of_flags(libc::O_RDONLY));
         let open = async |vfs: &Arc<Vfs>, state: &Arc<RequestState>| {
             vfs.opendir(state.context(), Caller::ROOT, Ino::ROOT, access).await
@@ -214,6 +215,12 @@ impl Program<'_> {
         let dir = machine.request(None, open).await?;
         let touched = self.touch_dir().await;
         if let Ok(seconds) = touched {
+            // Few faults at random times meet a step that is not sent yet.
+            if disturbs && one_in(3) {
+                dice::trace(format_args!("the machine of {} loses its session", self.owner));
+                machine.had_fault.set(true);
+                machine.link().current().expire(true);
+            }
             dice::sleep(pick(&[0, 0, 300])).await;
             let synced = machine.request(None, async |vfs, state| vfs.fsync_dir(state.context(), dir).await).await;
             dice::trace(format_args!("{} syncs the directory: {synced:?}", self.owner));
