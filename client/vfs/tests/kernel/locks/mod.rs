@@ -41,7 +41,7 @@ const ROUNDS: usize = 5;
 /// All times are those of the simulated clock.
 const HANGS_AFTER: Duration = Duration::from_secs(3600);
 const SETTLES_WITHIN: Duration = Duration::from_secs(10);
-const OUTAGES_END_WITHIN: Duration = Duration::from_secs(140);
+const STEPS_ARRIVE_WITHIN: Duration = Duration::from_secs(2);
 
 pub async fn run() {
     let cluster = Cluster::start(0);
@@ -79,7 +79,11 @@ pub async fn run() {
         }
         timeout(HANGS_AFTER, compare(&judge, ino, &programs)).await.expect("a hang");
     }
-    sleep(OUTAGES_END_WITHIN).await;
+    for machine in machines.iter().filter(|machine| machine.client().has_writeback()) {
+        // It waits for the end of an outage.
+        machine.link().travel().await;
+        sleep(STEPS_ARRIVE_WITHIN).await;
+    }
     changes.borrow().iter().for_each(|change| change.check(&judge));
 }
 
