@@ -41,7 +41,7 @@ const ROUNDS: usize = 5;
 /// All times are those of the simulated clock.
 const HANGS_AFTER: Duration = Duration::from_secs(3600);
 const SETTLES_WITHIN: Duration = Duration::from_secs(10);
-const OUTAGES_END_WITHIN: Duration = Duration::from_secs(140);
+const STEPS_ARRIVE_WITHIN: Duration = Duration::from_secs(2);
 
 pub async fn run() {
     let cluster = Cluster::start(0);
@@ -79,7 +79,11 @@ pub async fn run() {
         }
         timeout(HANGS_AFTER, compare(&judge, ino, &programs)).await.expect("a hang");
     }
-    sleep(OUTAGES_END_WITHIN).await;
+    for machine in machines.iter().filter(|machine| machine.client().has_writeback()) {
+        // It waits for the end of an outage.
+        machine.link().travel().await;
+        sleep(STEPS_ARRIVE_WITHIN).await;
+    }
     changes.borrow().iter().for_each(|change| change.check(&judge));
 }
 
@@ -129,7 +133,7 @@ async fn compare(judge: &Arc<Session>, ino: Ino, programs: &[Program<'_>]) {
     }
     for program in programs {
         let Program { machine, owner, .. } = *program;
-        let is_fenced = program.change().await.inspect_err(|error| assert_eq!(*error, EIO)).is_err();
+        let is_fenced = program.change(false).await.inspect_err(|error| assert_eq!(*error, EIO)).is_err();
         let has_holder = programs.iter().any(|other| std::ptr::eq(other.machine, machine) && other.holds_any());
         assert!(!is_fenced || (has_holder && machine.had_fault.get()), "a needless fence: {owner}");
         let locks = judge.locks(ino);
