@@ -34,6 +34,9 @@ pub struct Args {
     /// Options of the mount, with commas, in place of all that it has; they also count after a boot
     #[arg(short, long, value_name = "LIST", conflicts_with = "no_mount")]
     options: Option<String>,
+    /// Let the list leave out this option, which protects or confines the mount, such as ro or subdir; may be repeated
+    #[arg(long, value_name = "NAME", requires = "options")]
+    unset: Vec<String>,
     #[command(flatten)]
     flags: VolumeFlags,
     #[command(flatten)]
@@ -52,7 +55,7 @@ pub struct VolumeFlags {
 
 impl VolumeFlags {
     pub fn options(&self) -> Attach {
-        Attach { key_files: self.key_file.clone(), without_mount: self.no_mount, mount_options: None }
+        Attach { key_files: self.key_file.clone(), without_mount: self.no_mount, ..Attach::default() }
     }
 }
 
@@ -63,7 +66,7 @@ pub fn run(args: &Args) -> Result<ExitCode, ClientError> {
     let mut systemd = Systemd::find("without them, use `holdfast mount`")?;
     let layout = Layout::system();
     let before = State::of(&layout);
-    let options = Attach { mount_options: args.options.clone(), ..args.flags.options() };
+    let options = Attach { mount_options: args.options.clone(), unset: args.unset.clone(), ..args.flags.options() };
     block_on(attach(&layout, &args.volume, &options, &mut systemd, &args.output))?;
     let has_changed = args.options.is_some() || before.has_changed(&layout);
     args.output.change(has_changed, json!({ "volume": args.volume }), "");

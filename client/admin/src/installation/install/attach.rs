@@ -47,7 +47,7 @@ pub fn attach<'a>(
         }
         services::check_mount_point(layout, services, name)?;
         if let Some(list) = &options.mount_options {
-            mount_options::change(layout, name, list, services)?;
+            mount_options::change(layout, name, list, &options.unset, services)?;
         }
         services::mount(services, name, operator).await?;
         operator.tell(&summary::mounted(layout, name));

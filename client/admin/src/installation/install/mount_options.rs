@@ -9,14 +9,31 @@ use std::path::PathBuf;
 
 const VARIABLE: &str = "HOLDFAST_MOUNT_OPTIONS";
 const FILE_MODE: u32 = 0o644;
+/// Options that limit what the mount shows, who may use it, or how much a crash may cost. None is dropped unasked.
+const PROTECTIONS: &str = "subdir token-file at ro noexec sync dirsync root_squash anonuid anongid uidmap gidmap \
+                           allow_other=false context fscontext defcontext rootcontext";
 
 /// Mounts the volume anew with `options`, once the old mount has saved all data. If that fails, the old options stay.
-pub(super) fn change(layout: &Layout, volume: &str, options: &str, mounts: &mut dyn Mounts) -> Result<(), ClientError> {
+/// `unset`: the protections that the mount may lose.
+pub(super) fn change(
+    layout: &Layout,
+    volume: &str,
+    options: &str,
+    unset: &[String],
+    mounts: &mut dyn Mounts,
+) -> Result<(), ClientError> {
     let file = layout.config.join(format!("{volume}.env"));
     let before = if file.exists() { read(&file)? } else { String::new() };
     let after = with_options(&before, options)?;
     if value_in(&after, VARIABLE).as_deref() != Some(options) {
         return refuse(format!("nothing was changed: {} ends within a value: correct it", file.display()));
+    }
+    let old_options = value_in(&before, VARIABLE).unwrap_or_default();
+    if let Some(word) = dropped_protection(&old_options, options, unset) {
+        let name = name_of(word);
+        return refuse(format!(
+            "nothing was changed: the mount has the option {word}, and your list lacks it: add it, or pass --unset {name}"
+        ));
     }
     let save = |text: &str| replace(&file, text, FILE_MODE).and_then(|()| sync_dir(&layout.config));
     let service = Service::Mount(volume.to_owned());
@@ -38,6 +55,27 @@ pub(super) fn change(layout: &Layout, volume: &str, options: &str, mounts: &mut 
         Ok(()) => refuse(format!("the mount does not start with these options, so it keeps its old ones: see {log}")),
         Err(_) => refuse(format!("the mount starts with neither the new options nor the old ones: see {log}")),
     }
+}
+
+/// The name of an option, in the spelling of the manual. `allow_other=false` and `allow_other` have the same.
+fn name_of(word: &str) -> String {
+    let name = word.split_once('=').map_or(word, |(name, _)| name);
+    match name {
+        "read-only" | "read_only" => "ro".to_owned(),
+        "token_file" => "token-file".to_owned(),
+        "allow-other" | "root-squash" => name.replace('-', "_"),
+        _ => name.to_owned(),
+    }
+}
+
+/// The first protection of the `old` list that neither the `new` one nor `unset` names.
+fn dropped_protection<'a>(old: &'a str, new: &str, unset: &[String]) -> Option<&'a str> {
+    let named: Vec<String> = new.split(',').chain(unset.iter().map(String::as_str)).map(name_of).collect();
+    let is_protection = |word: &str| {
+        let is_it = |protection: &str| protection == name_of(word) || protection == word.replace('-', "_");
+        PROTECTIONS.split_whitespace().any(is_it)
+    };
+    old.split(',').find(|word| is_protection(word) && !named.contains(&name_of(word)))
 }
 
 /// Appends the setting, because the last one counts. Only the lines that this function has written are removed.
@@ -63,6 +101,16 @@ mod tests {
         let second = with_options(&first, "cache-dir=/my cache").expect("is plain");
         assert_eq!(second, format!("{own}\nHOLDFAST_MOUNT_OPTIONS=\"cache-dir=/my cache\"\n"));
         assert_eq!(value_in(&second, VARIABLE).as_deref(), Some("cache-dir=/my cache"));
+    }
+
+    #[test]
+    fn a_protection_is_dropped_only_by_name() {
+        let old = "allow_other,read-only,subdir=/pub,noatime";
+        assert_eq!(dropped_protection(old, "ro,writeback", &[]), Some("subdir=/pub"));
+        assert_eq!(dropped_protection(old, "subdir=/other", &[]), Some("read-only"));
+        assert_eq!(dropped_protection(old, "subdir=/other", &["ro".to_owned()]), None);
+        assert_eq!(dropped_protection("allow_other=false", "noatime", &[]), Some("allow_other=false"));
+        assert_eq!(dropped_protection("allow_other=false", "allow_other", &[]), None);
     }
 
     #[test]

@@ -98,6 +98,8 @@ pub struct Attach {
     pub without_mount: bool,
     /// Replace those that the mount has. As the argument of `mount -o`.
     pub mount_options: Option<String>,
+    /// Names of protecting options that `mount_options` may leave out.
+    pub unset: Vec<String>,
 }
 
 #[derive(Default)]
