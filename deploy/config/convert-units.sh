@@ -50,35 +50,58 @@ is_backed_up_since() {
 convert_backup() {
   is_unchanged "holdfast-backup@$1.service" || return 1
   cluster access list >/dev/null || return 1
+  # Only without the old job can a heartbeat be upkeep's. The timer starts that job again if this script is killed.
+  guard=holdfast-convert-$1-$$
+  systemd-run --quiet --collect --unit "$guard" --on-active "$((patience_s + 10))" --timer-property AccuracySec=1s \
+    systemctl start "holdfast-backup@$1.service" || return 1
   systemctl stop "holdfast-backup@$1.service" || return 1
   # The times of heartbeats are those of the cluster's clock, which may be a little ahead.
   stopped=$(($(date +%s) + 5))
-  if systemctl start holdfast-upkeep && soon is_backed_up_since "$1" "$stopped"; then
-    systemctl enable --quiet holdfast-upkeep && systemctl disable --quiet "holdfast-backup@$1.service"
+  if systemctl start holdfast-upkeep && soon is_backed_up_since "$1" "$stopped" &&
+    systemctl enable --quiet holdfast-upkeep; then
+    systemctl stop "$guard.timer"
+    systemctl disable --quiet --now "holdfast-backup@$1.service"
   else
-    systemctl start "holdfast-backup@$1.service"
+    systemctl start "holdfast-backup@$1.service" && systemctl stop "$guard.timer"
     return 1
   fi
 }
 
+# schedules MOUNT_POINT: prints that part of the volume's status.
+schedules() { cluster status "$1" | sed -n '/^  "snapshot_schedules": \[$/,/^  \]/p'; }
+
 # schedules_have_run MOUNT_POINT
 schedules_have_run() {
-  schedules=$(cluster status "$1" | sed -n '/^  "snapshot_schedules": \[$/,/^  \]/p')
-  [ -n "$schedules" ] && ! printf %s "$schedules" | grep -q '"succeeded": null'
+  shown=$(schedules "$1")
+  [ -n "$shown" ] && ! printf %s "$shown" | grep -q '"succeeded": null'
+}
+
+# each_schedule FLAG...: changes the schedule of each directory of the timer.
+each_schedule() {
+  for dir in $HOLDFAST_SNAPSHOT_DIRS; do
+    cluster config --snapshot-dir "$(realpath -- "$dir")" --snapshot-label "$HOLDFAST_SNAPSHOT_LABEL" "$@" >/dev/null ||
+      return 1
+  done
 }
 
 # Gets the timer's variables from systemd, which alone knows how to read their file.
 set_schedules() {
   set -f
-  findmnt --types fuse.holdfast --target "$HOLDFAST_MOUNTPOINT" >/dev/null
+  mount=$(findmnt --noheadings --first-only --output TARGET --types fuse.holdfast --target "$HOLDFAST_MOUNTPOINT")
   cd "$HOLDFAST_MOUNTPOINT"
-  for dir in $HOLDFAST_SNAPSHOT_DIRS; do
-    path=$(realpath --canonicalize-existing -- "$dir")
-    cluster config --snapshot-dir "$path" --snapshot-every 1d \
-      --snapshot-keep "$HOLDFAST_SNAPSHOT_KEEP" --snapshot-label "$HOLDFAST_SNAPSHOT_LABEL" >/dev/null
-  done
-  systemctl start holdfast-upkeep
-  soon schedules_have_run "$HOLDFAST_MOUNTPOINT"
+  for dir in $HOLDFAST_SNAPSHOT_DIRS; do realpath --canonicalize-existing -- "$dir" >/dev/null; done
+  # Such a schedule would lose its period and its count, and its earlier success would prove nothing.
+  cluster status "$mount" >/dev/null
+  if schedules "$mount" | grep -qF "\"label\": \"$HOLDFAST_SNAPSHOT_LABEL\""; then
+    echo "The volume has a schedule with the label $HOLDFAST_SNAPSHOT_LABEL already." >&2
+    return 1
+  fi
+  if each_schedule --snapshot-every 1d --snapshot-keep "$HOLDFAST_SNAPSHOT_KEEP" &&
+    systemctl start holdfast-upkeep && soon schedules_have_run "$mount"; then
+    return 0
+  fi
+  each_schedule --snapshot-every 0
+  return 1
 }
 
 # convert_timer VOLUME
@@ -106,6 +129,8 @@ report() {
 # drop_copies TEMPLATE SUFFIX: removes the files that were kept for a template, when nothing uses them any more.
 drop_copies() {
   [ -z "$(enabled "$1" "$2")" ] && ! systemctl is-active --quiet "$1*.$2" || return 0
+  # A unit or a cron job of the operator starts it.
+  ! grep -rqsF --exclude="$1.*" "$1" /etc/systemd/system /etc/crontab /etc/cron.d || return 0
   for file in "$own/$1.service" "$own/$1.timer"; do
     if is_kept_copy "$file"; then rm "$file"; fi
   done

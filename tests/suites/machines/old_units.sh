@@ -52,12 +52,26 @@ systemctl daemon-reload
 echo 'UPKEEP_FLAGS=--exclude data' >/etc/holdfast/upkeep.conf
 sed 's/^patience_s=.*/patience_s=8/' /usr/share/holdfast/convert-units.sh >convert-units.sh
 if sh convert-units.sh; then exit 1; fi
+systemctl is-active holdfast-backup@data
+# A conversion that is killed.
+timeout --signal KILL 4 sh convert-units.sh || true
+timeout 60 sh -c 'until systemctl is-active holdfast-backup@data; do sleep 1; done'
+systemctl stop holdfast-upkeep
 rm /etc/holdfast/upkeep.conf
 SCRIPT
 }
 
-old_units_are_unchanged() {
-  inside client1 bash -euc 'rm -r /etc/systemd/system/holdfast-snapshot@.service.d; systemctl daemon-reload'
+# The schedule keeps its period, and the timer stays.
+old_timer_spares_a_schedule() {
+  inside client1 bash -eu <<'SCRIPT'
+rm -r /etc/systemd/system/holdfast-snapshot@.service.d
+systemctl daemon-reload
+holdfast config data --snapshot-dir /home --snapshot-every 1h --snapshot-keep 48 --snapshot-label auto >/dev/null
+if /usr/share/holdfast/convert-units.sh; then exit 1; fi
+systemctl is-active holdfast-snapshot@data.timer
+holdfast status data | grep '"every_seconds": 3600'
+holdfast config data --snapshot-dir /home --snapshot-every 0 >/dev/null
+SCRIPT
 }
 
 old_units_are_replaced() {
@@ -89,7 +103,7 @@ run_old_units() {
   check "they go on" old_units_go_on
   check "an upkeep that leaves the volume out replaces no backups" old_backup_survives_an_exclusion
   check "they still go on" old_units_go_on
-  check "the operator takes the changes back" old_units_are_unchanged
+  check "a schedule with the timer's label stays as it is" old_timer_spares_a_schedule
   check "another upgrade" upgraded client1
   check "upkeep has replaced both" old_units_are_replaced
   check "upkeep and its schedules end" successors_end

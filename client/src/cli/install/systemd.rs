@@ -6,6 +6,7 @@ use holdfast_admin::wildcard::Wildcard;
 use holdfast_common::error::{ClientError, Context};
 use holdfast_daemon::text::printable::AsPrintable;
 use holdfast_fuse::mount::end::Unmount;
+use holdfast_fuse::table;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
@@ -133,11 +134,38 @@ impl Units for Systemd {
 
 impl Mounts for Systemd {
     fn unmount(&mut self, dir: &Path) -> Result<(), ClientError> {
+        // A bind mount would keep the old process alive, and then nothing could be mounted here again.
+        let mounts = table::read()?;
+        if let Some(own) = table::find(&mounts, dir)
+            && let Some(other) = mounts.iter().find(|other| other.device == own.device && other.dir != own.dir)
+        {
+            return Err(ClientError::Failed(format!("{} is a bind mount of it: unmount that", other.dir.printable())));
+        }
         Unmount { dir, by_force: false, waiting: umount::waiting }.run()
     }
 
     fn restart(&mut self, service: &Service) -> Result<(), ClientError> {
         systemctl(&["restart"], service)
+    }
+
+    fn uses_variable(&self, service: &Service, variable: &str) -> Result<bool, ClientError> {
+        Ok(run(&["show", "--value", "--property=ExecStart"], &unit(service))?.contains(variable))
+    }
+
+    fn dependents(&self, service: &Service) -> Result<Vec<String>, ClientError> {
+        let all = run(&["show", "--value", "--property=RequiredBy,BoundBy"], &unit(service))?;
+        Ok(all.split_whitespace().filter(|unit| run(&["is-active"], unit).is_ok()).map(str::to_owned).collect())
+    }
+
+    fn start_unit(&mut self, unit: &str) -> Result<(), ClientError> {
+        run(&["start"], unit).map(drop)
+    }
+
+    fn ignore_interruptions(&mut self) {
+        for signal in [libc::SIGINT, libc::SIGHUP] {
+            // SAFETY: no handler is installed. The children, such as systemctl, inherit the setting.
+            unsafe { libc::signal(signal, libc::SIG_IGN) };
+        }
     }
 }
 

@@ -5,10 +5,11 @@ use super::layout::breaks_quotes;
 use super::{Layout, Mounts, Service, refuse};
 use crate::installation::setup::read;
 use holdfast_common::error::ClientError;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 const VARIABLE: &str = "HOLDFAST_MOUNT_OPTIONS";
 const FILE_MODE: u32 = 0o644;
+const STAGE: &str = "stage-size";
 /// Options that limit what the mount shows, who may use it, or how much a crash may cost. None is dropped unasked.
 const PROTECTIONS: &str = "subdir token-file at ro noexec sync dirsync root_squash anonuid anongid uidmap gidmap \
                            allow_other=false context fscontext defcontext rootcontext";
@@ -35,20 +36,50 @@ pub(super) fn change(
             "nothing was changed: the mount has the option {word}, and your list lacks it: add it, or pass --unset {name}"
         ));
     }
+    let service = Service::Mount(volume.to_owned());
+    if !mounts.uses_variable(&service, VARIABLE)? {
+        return refuse(format!("nothing was changed: a drop-in gives holdfast@{volume} a command without ${VARIABLE}"));
+    }
+
+    mounts.ignore_interruptions();
+    // A stage may have data of a mount that was killed. Only a mount with the old options uploads that.
+    let names_stage = |word: &str| name_of(word) == STAGE;
+    let may_have_stage = old_options.split(',').any(names_stage) && !unset.iter().any(|name| names_stage(name));
+    if may_have_stage && !mounts.is_mounted(volume) && mounts.restart(&service).is_err() {
+        let log = mounts.log_of(&service);
+        return refuse(format!(
+            "nothing was changed: the old mount does not start to upload its stage: see {log}, or pass --unset {STAGE}"
+        ));
+    }
+    let dependents = mounts.dependents(&service)?;
+    let dir = value_in(&before, "HOLDFAST_MOUNTPOINT").map_or_else(|| layout.mount_point(volume), PathBuf::from);
     let save = |text: &str| replace(&file, text, FILE_MODE).and_then(|()| sync_dir(&layout.config));
+    let switched = switch(volume, &dir, (&before, &after), &save, mounts);
+    if mounts.is_mounted(volume) {
+        dependents.iter().try_for_each(|unit| mounts.start_unit(unit))?;
+    }
+    switched
+}
+
+/// Replaces the mount and the text of its file. If the new mount does not start, both go back.
+fn switch(
+    volume: &str,
+    dir: &Path,
+    (before, after): (&str, &str),
+    save: &dyn Fn(&str) -> Result<(), ClientError>,
+    mounts: &mut dyn Mounts,
+) -> Result<(), ClientError> {
     let service = Service::Mount(volume.to_owned());
     let was_mounted = mounts.is_mounted(volume);
-
-    let dir = value_in(&before, "HOLDFAST_MOUNTPOINT").map_or_else(|| layout.mount_point(volume), PathBuf::from);
-    if was_mounted && let Err(error) = mounts.unmount(&dir) {
+    if was_mounted && let Err(error) = mounts.unmount(dir) {
         return refuse(format!("the old options stay, because `holdfast umount` fails: {error}"));
     }
-    save(&after)?;
+    save(after)?;
     if mounts.restart(&service).is_ok() {
         return Ok(());
     }
 
-    save(&before)?;
+    save(before)?;
     let log = mounts.log_of(&service);
     let restored = if was_mounted { mounts.restart(&service) } else { mounts.stop(&service) };
     match restored {
@@ -62,7 +93,7 @@ fn name_of(word: &str) -> String {
     let name = word.split_once('=').map_or(word, |(name, _)| name);
     match name {
         "read-only" | "read_only" => "ro".to_owned(),
-        "token_file" => "token-file".to_owned(),
+        "token_file" | "stage_size" => name.replace('_', "-"),
         "allow-other" | "root-squash" => name.replace('-', "_"),
         _ => name.to_owned(),
     }

@@ -3,6 +3,7 @@
 use super::{Layout, refuse};
 use crate::Operator;
 use holdfast_common::error::ClientError;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -45,6 +46,13 @@ pub trait Mounts: Services {
     fn unmount(&mut self, dir: &Path) -> Result<(), ClientError>;
     /// Waits for the start, and also restarts the running services that require this one.
     fn restart(&mut self, service: &Service) -> Result<(), ClientError>;
+    /// Whether the unit's command line has this variable. An operator may have replaced that line.
+    fn uses_variable(&self, service: &Service, variable: &str) -> Result<bool, ClientError>;
+    /// The running units that stop with this one.
+    fn dependents(&self, service: &Service) -> Result<Vec<String>, ClientError>;
+    fn start_unit(&mut self, unit: &str) -> Result<(), ClientError>;
+    /// From now on, neither Ctrl-C nor a closed terminal ends the command.
+    fn ignore_interruptions(&mut self);
 }
 
 /// The units of systemd, for their removal. A pattern is a name that may have a `*`.
@@ -95,6 +103,11 @@ pub(super) fn check_mount_point(layout: &Layout, services: &dyn Services, volume
     if !services.is_mounted(volume)
         && dir.read_dir().is_ok_and(|mut names| names.next().is_some_and(|name| name.is_ok()))
     {
+        let device = |path: &Path| path.metadata().map(|found| found.dev()).ok();
+        if device(&dir) != device(&dir.join("..")) {
+            let advice = "unmount it, and remove its line from /etc/fstab if it has one";
+            return refuse(format!("{} is a mount point already: {advice}", dir.display()));
+        }
         return refuse(format!(
             "{} is not empty: move its files away, because the volume is mounted there",
             dir.display()
