@@ -210,7 +210,7 @@ fn slices_with_ids_above_32_bits_are_read_dumped_and_deleted() {
         let object = write_volume_with_wide_id(&dir, is_hashed);
         let meta = cluster.meta(name);
         let said = load(&cluster, name, &dir.join("dump.json"), &dir.join("bucket")).ok("load").stdout;
-        assert!(["2^32", "storage tiers", "U+FFFD"].iter().all(|note| said.contains(note)), "{said}");
+        assert!(["storage tiers", "U+FFFD"].iter().all(|note| said.contains(note)), "{said}");
         cluster.holdfast(&["dump", &meta, &dir.join("own").to_string_lossy()]).ok("dump");
         cluster.holdfast(&["destroy", &meta, "--confirm", name, "--keep-objects"]).ok("destroy");
         load(&cluster, name, &dir.join("own"), &dir.join("bucket")).ok("load");

@@ -47,6 +47,17 @@ pub struct Options {
 }
 
 impl Options {
+    /// False: the command only shows the settings.
+    pub fn changes_settings(&self) -> bool {
+        self.capacity.is_some()
+            || self.inodes.is_some()
+            || self.trash_days.is_some()
+            || self.trash_bytes_max.is_some()
+            || self.snapshot_schedule.is_some()
+            || self.inline_max.is_some()
+            || self.changes_storage()
+    }
+
     fn changes_storage(&self) -> bool {
         let store = &self.store;
         let rates = self.upload_limit.is_some() || self.download_limit.is_some();
@@ -85,14 +96,7 @@ pub async fn reconfigure(
     let old_url = current.storage.as_ref().map(|storage| storage.url.clone());
     let storage =
         if options.changes_storage() { Some(changed_storage(&current, options, operator).await?) } else { None };
-    if options.capacity.is_none()
-        && options.inodes.is_none()
-        && options.trash_days.is_none()
-        && options.trash_bytes_max.is_none()
-        && options.snapshot_schedule.is_none()
-        && options.inline_max.is_none()
-        && storage.is_none()
-    {
+    if !options.changes_settings() {
         return Ok(current);
     }
     if let Some(schedule) = options.snapshot_schedule.as_ref().filter(|schedule| schedule.every_s > 0) {

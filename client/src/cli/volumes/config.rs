@@ -173,14 +173,17 @@ pub fn run(args: Args) -> Result<ExitCode, ClientError> {
     let stored = || block_on(async { MetaClient::connect(config.clone()).await?.settings(name).await });
     let before = stored()?;
     let mut settings = block_on(reconfigure(config.clone(), name, &options, &Terminal))?;
-    if args.backups.change() != policy::Change::default() {
+    let changes_backups = args.backups.change() != policy::Change::default();
+    if changes_backups {
         settings = block_on(policy::configure(config.clone(), name, args.backups.change()))?;
     }
     if log != (None, None) {
         settings = block_on(keep_changes(config.clone(), name, log, &Terminal))?;
     }
     let mut shown = json!(show::settings(&settings));
-    shown["changed"] = (settings != before && stored()? != before).into();
+    // Upkeep may change the settings meanwhile, as when it records the key of the first backup.
+    let is_asked = options.changes_settings() || changes_backups || log != (None, None);
+    shown["changed"] = (is_asked && settings != before && stored()? != before).into();
     print_json(&shown);
     Ok(ExitCode::SUCCESS)
 }
